@@ -121,7 +121,7 @@ impl Lapsed {
     }
 }
 
-/// For handlers that may only act as a leader.
+/// For handlers that may only act as a leader. Like any error of a program's handler, it has an unknown outcome.
 impl From<Lapsed> for Rejection {
     fn from(lapsed: Lapsed) -> Self {
         Self::new(lapsed.code(), lapsed.to_string())

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use rivven_partition::TopicId;
 use rivven_transport::{CallCtx, CallError, Method, Rejection, Router, methods};
+use rivven_transport_rpc::internal::failures;
 use rivven_types::internal::encoding;
 use tokio::time::sleep;
 
@@ -123,7 +124,8 @@ impl Requester {
                 .await;
         };
         let nested = (from, M::ID, M::NAME.to_owned(), body.into());
-        let answer = Box::pin(self.call_leader::<NestedCall>(set, shard, &nested, ctx)).await?;
+        let call = Box::pin(self.call_leader::<NestedCall>(set, shard, &nested, ctx));
+        let answer = call.await.map_err(failures::for_program)?;
         let malformed = |error| {
             CallError::Rejected(Rejection::new(
                 "malformed-response",

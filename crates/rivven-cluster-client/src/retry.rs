@@ -37,8 +37,8 @@ const NOT_LEADING: [Lapsed; 6] = [
 /// | the request was not sent | always |
 /// | the node is unreachable, is shutting down, is not the leader, or has too many clients | always |
 /// | `request-quota`, `overloaded` | always |
-/// | another rejection | if [`Self::also_after`] names its code |
-/// | the outcome is unknown | if the call is [idempotent](Self::idempotent) |
+/// | another refusal, or the handler's error with a code of its own | if [`Self::also_after`] names its code |
+/// | any other unknown outcome | if the call is [idempotent](Self::idempotent) |
 /// | any other, such as a revoked certificate | never |
 ///
 /// The pause between attempts doubles from 10 ms up to 250 ms. No pause lasts beyond the deadline.
@@ -91,7 +91,8 @@ impl Retry {
         self
     }
 
-    /// Also retries the call after a rejection with one of these codes.
+    /// Also retries the call after a rejection with one of these codes. Name a code of your handler only if it is safe to
+    /// repeat the request after it.
     pub const fn also_after(mut self, codes: &'static [&'static str]) -> Self {
         self.further_codes = codes;
         self
@@ -116,6 +117,8 @@ impl Retry {
         self.attempts.record(error);
         let is_named = self.further_codes.contains(&error.code());
         let may_repeat = match error.outcome() {
+            // The handler has answered, and would answer the same again.
+            Outcome::Unknown if is_from_handler(error) => is_named,
             Outcome::Unknown => self.is_idempotent,
             Outcome::NotDone => self.repeats_not_done && (is_temporary(error) || is_named),
         };
@@ -144,6 +147,10 @@ impl Retry {
         self.pause = self.longest_pause.min(pause.saturating_mul(2));
         (pause < self.deadline.saturating_duration_since(Instant::now())).then_some(pause)
     }
+}
+
+fn is_from_handler(error: &CallError) -> bool {
+    matches!(error, CallError::Rejected(rejection) if rejection.is_from_handler())
 }
 
 /// Whether a call had no effect, and may succeed later or at another node.

@@ -23,6 +23,7 @@ use rivven_cluster_client::{Kv, OwnerMethod};
 use rivven_cluster_runtime::StartError;
 use rivven_partition::{MAX_PARTITIONS_PER_TOPIC, TopicName};
 use rivven_transport::{Rejection, Router};
+use rivven_transport_rpc::internal::RouterParts as _;
 use rivven_types::internal::lock;
 
 use self::ownership::Owner;
@@ -72,7 +73,7 @@ impl<D: Send + Sync + 'static> Shards<D> {
             return Err(StartError::InvalidService { message });
         }
         let shared = Arc::new((Arc::clone(&self.owner), handler));
-        self.router.register::<M, _, _>(move |_, request| {
+        self.router.register_guarded::<M, _, _>(move |request| {
             let shared = Arc::clone(&shared);
             async move {
                 let (owner, handler) = &*shared;

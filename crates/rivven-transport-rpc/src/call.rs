@@ -152,9 +152,9 @@ pub enum CallError {
         /// The peer.
         node: NodeId,
     },
-    /// The peer's handler refused the call; the code says why. Not done, except if the handler ran and its
-    /// *response* could not be sent, or it says [`Rejection::maybe_executed`]: then unknown.
-    #[error("{}: {} ({})", if .0.code == "maybe-executed" { "failed at the peer" } else { "refused by the peer" }, .0.message, .0.code)]
+    /// The call was refused, or its handler has failed; the code says why. Not done only if the library has refused the call
+    /// before the handler began.
+    #[error("{}: {} ({})", if .0.follows_action() { "failed at the peer" } else { "refused by the peer" }, .0.message, .0.code)]
     Rejected(Rejection),
     /// This node or the peer refused the connection, because a node with the same id and another data
     /// directory is connected. Not done; retries fail until one of the two processes has ended.
@@ -248,13 +248,13 @@ mod tests {
     #[test]
     fn long_texts_are_truncated_between_two_characters() {
         let long = Rejection::new("c".repeat(5_000), "ä".repeat(5_000));
-        let cut: Rejection = postcard::from_bytes(&failures::encode(long).unwrap()).unwrap();
+        let cut: Rejection = postcard::from_bytes(&failures::encode(&long).unwrap()).unwrap();
         assert_eq!(
             (cut.code.len(), cut.message.len()),
             (MAX_REJECTION_TEXT, MAX_REJECTION_TEXT)
         );
         let odd = Rejection::new("code", format!("a{}", "ä".repeat(5_000)));
-        let cut: Rejection = postcard::from_bytes(&failures::encode(odd).unwrap()).unwrap();
+        let cut: Rejection = postcard::from_bytes(&failures::encode(&odd).unwrap()).unwrap();
         assert_eq!(
             (cut.code.as_str(), cut.message.len()),
             ("code", MAX_REJECTION_TEXT - 1)

@@ -210,6 +210,17 @@ pub struct MethodSpec {
     pub after_expiry: bool,
     /// [`Method::WITHOUT_CERTIFICATE`].
     pub strangers: bool,
+    /// Partition that the called node must lead, for a call by `call_leader`. It belongs to one call, not to the method.
+    pub partition: Option<CalledPartition>,
+}
+
+/// Partition whose leader a call is meant for. Any other node refuses the call before its handler begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CalledPartition {
+    /// Id of the topic.
+    pub topic: u64,
+    /// Number of the partition.
+    pub number: u32,
 }
 
 impl MethodSpec {
@@ -237,6 +248,7 @@ impl MethodSpec {
             roles: M::ROLES,
             after_expiry: M::AFTER_EXPIRY,
             strangers: M::WITHOUT_CERTIFICATE,
+            partition: None,
         }
     }
 

@@ -27,6 +27,7 @@ use crate::{
     call::{failures, long_polls::LongPolls},
     identity::{PresentedCertificate, Revocations},
     limits::pause::PauseLimit,
+    method::{CalledPartition, FIRST_PROGRAM_ID},
     metrics::{CallMetrics, CallSide},
     router::{
         Router,
@@ -301,7 +302,24 @@ impl Transport {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
+        self.call_leader_of::<M>(to, None, request, ctx).await
+    }
+
+    /// Like [`Self::call`]. With a `partition`, the node refuses the call of a program unless it leads that partition.
+    ///
+    /// # Errors
+    /// As [`Self::call`].
+    #[doc(hidden)]
+    pub async fn call_leader_of<M: Method>(
+        &self,
+        to: NodeId,
+        partition: Option<CalledPartition>,
+        request: &M::Request,
+        ctx: CallCtx,
+    ) -> Result<M::Response, CallError> {
+        let is_of_program = M::ID >= FIRST_PROGRAM_ID;
         let mut spec = MethodSpec::of::<M>();
+        spec.partition = partition.filter(|_| is_of_program);
         spec.id = spec.id.wrapping_add(self.id_offset);
         let encode = |request: &M::Request| {
             encoding::to_vec(request).map_err(|error| CallError::NotSent {
@@ -312,8 +330,12 @@ impl Transport {
         // A call to this node takes no slot.
         let prompt = M::without_wait(request).filter(|_| to != self.local().node);
         let response = match prompt.map(|prompt| encode(&prompt)).transpose()? {
-            None => self.call_encoded(to, spec, body, ctx).await?,
-            Some(prompt) => Box::pin(self.long_poll(to, spec, body, prompt, ctx)).await?,
+            None => self.call_encoded(to, spec, body, ctx).await,
+            Some(prompt) => Box::pin(self.long_poll(to, spec, body, prompt, ctx)).await,
+        };
+        let response = match is_of_program {
+            true => response.map_err(failures::for_program)?,
+            false => response?,
         };
         // The handler has run; only its response cannot be decoded.
         encoding::from_bytes(&response).map_err(|error| CallError::MaybeExecuted {

@@ -12,7 +12,7 @@ use std::{
     net::SocketAddr,
     panic::AssertUnwindSafe,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     task::{self, Context, Poll},
 };
 
@@ -34,7 +34,7 @@ use crate::{
     call::{check::CallerCheck, encode_answer, failures},
     decode,
     identity::{Principal, Rights, Role, Roles},
-    method::{FIRST_PROGRAM_ID, is_taken},
+    method::{CalledPartition, FIRST_PROGRAM_ID, is_taken},
     metrics::{CallInProgress, CallMetrics, CallSide, refused as count_refusal},
     stream::{Handlers, TransferCheck},
 };
@@ -50,7 +50,12 @@ const FIRST_FREE_ID: u16 = 0x0800;
 
 type Answer = BoxFuture<'static, Result<Bytes, Rejection>>;
 
+/// Refusal by a guard of the library, or else the result of the handler behind that guard.
+type Guarded<T> = Result<Result<T, Rejection>, Rejection>;
+
 type Handler = Arc<dyn Fn(Caller, Bytes) -> Answer + Send + Sync>;
+
+type LeaderCheck = Box<dyn Fn(CalledPartition) -> Result<(), Rejection> + Send + Sync>;
 
 /// Method that is served.
 #[derive(Clone)]
@@ -75,6 +80,7 @@ pub struct Router {
     refusals: RefusalObserver,
     pub(crate) claims: Claims,
     check: CallerCheck,
+    leader_check: Arc<OnceLock<LeaderCheck>>,
     program_calls: Arc<ProgramCalls>,
     /// Added to the id of every method and transfer that is registered through this handle.
     id_offset: u16,
@@ -90,6 +96,7 @@ impl Default for Router {
             refusals: RefusalObserver::default(),
             claims: Claims::default(),
             check: CallerCheck::default(),
+            leader_check: Arc::default(),
             program_calls: Arc::default(),
             id_offset: 0,
         }
@@ -116,6 +123,8 @@ impl Router {
     /// If the caller's deadline passes, or the caller drops its future or loses its connection, the handler is dropped
     /// at its next `.await`. Set [`Method::RUNS_TO_END`] for a handler that must not stop halfway.
     ///
+    /// The caller gets an error of the handler with an unknown outcome; see [`Rejection`].
+    ///
     /// If a method of another name has the id already, that one stays and an error is logged. Calls of `M` then fail with
     /// `unknown-method`. [`Self::unregister`] frees an id.
     pub fn register<M, F, Fut>(&self, handler: F)
@@ -133,6 +142,18 @@ impl Router {
         M: Method,
         F: Fn(Caller, Rights, M::Request) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<M::Response, Rejection>> + Send + 'static,
+    {
+        self.insert_handler::<M, _, _>(move |caller, rights, request| {
+            handler(caller, rights, request).map(Ok)
+        });
+    }
+
+    /// Registers `handler`, whose outer error is a refusal by the library, and whose inner result is that of the method.
+    fn insert_handler<M, F, Fut>(&self, handler: F)
+    where
+        M: Method,
+        F: Fn(Caller, Rights, M::Request) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Guarded<M::Response>> + Send + 'static,
     {
         let mut spec = MethodSpec::of::<M>();
         if self.id_offset > 0 {
@@ -154,17 +175,21 @@ impl Router {
                 })?;
                 // Freed early: the body may share memory with a larger received buffer.
                 drop(body);
-                let encode = move |response| encode_answer(spec.name, "", &response?, spec.max_response);
+                let encode = move |response: Result<M::Response, Rejection>| {
+                    encode_answer(spec.name, "", &response?, spec.max_response)
+                };
                 let rights = Rights::of_new_request();
                 let refusal = M::DECLARATION.and_then(|declaration| declaration.refusal(&request, &rights));
                 if let Some(refusal) = refusal {
                     return encode(refusal);
                 }
                 let Some(calls) = program_calls else {
-                    return encode(handler(caller, rights, request).await);
+                    return encode(handler(caller, rights, request).await?);
                 };
                 let work = calls.admit(spec.name, &caller, M::without_wait(&request).is_some())?;
-                let answer = until_cut(work, handler(caller, rights, request).map(encode).boxed());
+                let answer = handler(caller, rights, request)
+                    .map(move |result| encode(result?.map_err(Rejection::of_handler)));
+                let answer = until_cut(work, answer.boxed());
                 match M::RUNS_TO_END {
                     true => calls.run_to_end(answer.boxed()).await,
                     false => answer.await,
@@ -330,6 +355,42 @@ fn cost_for_clients(spec: &mut MethodSpec, declared: Option<Cost>) -> Option<Cos
     None
 }
 
+/// Parts of a [`Router`] that only the crates of this workspace use.
+pub trait RouterParts {
+    /// Like [`Router::register`], for the handler of a program behind a guard of the library. The outer error is the guard's:
+    /// it tells the caller that the handler has not begun, unless it is `maybe-executed`.
+    fn register_guarded<M, F, Fut>(&self, handler: F)
+    where
+        M: Method,
+        F: Fn(M::Request) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Guarded<M::Response>> + Send + 'static;
+
+    /// Sets the check that this node leads the partition that a call names. It must not block. Only the first call has an
+    /// effect.
+    fn check_leadership(
+        &self,
+        check: impl Fn(CalledPartition) -> Result<(), Rejection> + Send + Sync + 'static,
+    );
+}
+
+impl RouterParts for Router {
+    fn register_guarded<M, F, Fut>(&self, handler: F)
+    where
+        M: Method,
+        F: Fn(M::Request) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Guarded<M::Response>> + Send + 'static,
+    {
+        self.insert_handler::<M, _, _>(move |_caller, _rights, request| handler(request));
+    }
+
+    fn check_leadership(
+        &self,
+        check: impl Fn(CalledPartition) -> Result<(), Rejection> + Send + Sync + 'static,
+    ) {
+        let _ = self.leader_check.set(Box::new(check));
+    }
+}
+
 /// Side of a [`Router`] that a network uses: it checks what arrives, and runs the handlers.
 pub trait Dispatch {
     /// Metrics of the calls that are served.
@@ -354,6 +415,10 @@ pub trait Dispatch {
     /// Reason to refuse a call of method `id`, if the caller means another method. `name_hash` is
     /// [`MethodSpec::name_hash`] of the caller's method.
     fn refuse_namesake(&self, id: u16, name_hash: Option<u32>) -> Option<Rejection>;
+
+    /// Reason to refuse a call of method `id` that is meant for the leader of `partition`. `None` for a method that is not
+    /// served, so that its caller learns of that first.
+    fn refuse_as_non_leader(&self, id: u16, partition: Option<CalledPartition>) -> Option<Rejection>;
 
     /// Sets the group on which handlers with [`Method::RUNS_TO_END`] run once their callers have gone.
     fn run_abandoned_on(&self, tasks: TaskGroup);
@@ -456,6 +521,11 @@ impl Dispatch for Router {
         Some(Rejection::new("unknown-method", message))
     }
 
+    fn refuse_as_non_leader(&self, id: u16, partition: Option<CalledPartition>) -> Option<Rejection> {
+        let partition = partition.filter(|_| self.table.load().contains_key(&id))?;
+        self.leader_check.get()?(partition).err()
+    }
+
     fn run_abandoned_on(&self, tasks: TaskGroup) {
         let _ = self.program_calls.tasks.set(tasks);
     }
@@ -521,7 +591,8 @@ impl Dispatch for Router {
     }
 
     async fn call_here(&self, caller: Caller, method: MethodSpec, body: Bytes) -> Result<Bytes, CallError> {
-        if let Some(rejection) = self.refuse_namesake(method.id, method.name_hash()) {
+        let namesake = self.refuse_namesake(method.id, method.name_hash());
+        if let Some(rejection) = namesake.or_else(|| self.refuse_as_non_leader(method.id, method.partition)) {
             return Err(CallError::Rejected(rejection));
         }
         let node = caller.peer.node;

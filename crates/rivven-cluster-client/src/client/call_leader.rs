@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use rivven_partition::TopicId;
 use rivven_transport::{CallCtx, CallError, Method, Outcome, PeerStatus, Rejection};
+use rivven_transport_rpc::internal::CalledPartition;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Client, LeaderWatch};
@@ -17,10 +19,8 @@ impl Client {
     /// [idempotent](Method::IS_IDEMPOTENT).
     ///
     /// Until the deadline, the call waits for a partition without a leader, and is repeated if it certainly had no
-    /// effect: the node is unreachable, overloaded, starting or stopping, the client is at its quota, or the
-    /// handler has returned the error of
-    /// `Lead::check`. A handler that fails after it has acted must therefore say so, with
-    /// [`Rejection::maybe_executed`].
+    /// effect: the node is unreachable, overloaded, starting or stopping, or the client is at its quota. The node also refuses
+    /// the call while `Lead::check` of that partition fails. An error of the handler has an unknown outcome.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -164,16 +164,22 @@ impl Client {
                 () = watch.until_other(partition, &known) => return Err(CallError::NotSent { cause: cause() }),
             }
         }
+        let called = called(watch.current().id(), partition);
         let replaced = async {
             watch.until_other(partition, &known).await;
             sleep(grace).await;
         };
         tokio::select! {
             biased;
-            answer = self.endpoint.0.call::<M>(node, request, ctx) => answer,
+            answer = self.endpoint.0.call_leader_of::<M>(node, called, request, ctx) => answer,
             () = replaced => Err(CallError::MaybeExecuted { node, cause: cause() }),
         }
     }
+}
+
+/// Partition that a call names to the node, if the id of its topic is known.
+pub(crate) fn called(topic: Option<TopicId>, number: u32) -> Option<CalledPartition> {
+    topic.map(|TopicId(topic)| CalledPartition { topic, number })
 }
 
 /// Error of a call whose leader is not known.

@@ -5,11 +5,14 @@ use std::{fmt, sync::Arc, time::Duration};
 use rivven_cluster_state::published::Published;
 use rivven_partition::{PartitionMap, TopicId};
 use rivven_transport::{CallCtx, CallError, Lifecycle, Method, TaskGroup, Transport};
+use rivven_transport_rpc::internal::CalledPartition;
 use rivven_types::NodeId;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    Kv, LeaderError, PartitionLeader, Retry, client::call_leader::not_called, retry::is_temporary_for,
+    Kv, LeaderError, PartitionLeader, Retry,
+    client::call_leader::{called, not_called},
+    retry::is_temporary_for,
 };
 
 /// Handles through which a [`Requester`](super::Requester) uses the node that runs in the same process. Holding these
@@ -44,8 +47,18 @@ impl NodeRequester {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
+        self.call_leader_of::<M>(to, None, request, ctx).await
+    }
+
+    async fn call_leader_of<M: Method>(
+        &self,
+        to: NodeId,
+        partition: Option<CalledPartition>,
+        request: &M::Request,
+        ctx: CallCtx,
+    ) -> Result<M::Response, CallError> {
         let transport = (self.transport)().ok_or_else(stopped)?;
-        transport.call::<M>(to, request, ctx).await
+        transport.call_leader_of::<M>(to, partition, request, ctx).await
     }
 
     pub(super) async fn call_leader<M: Method>(
@@ -69,7 +82,7 @@ impl NodeRequester {
                     };
                     tokio::select! {
                         biased;
-                        answer = self.call::<M>(node, request, ctx) => match answer {
+                        answer = self.call_leader_of::<M>(node, called(id, partition), request, ctx) => match answer {
                             Err(error) if is_temporary_for::<M>(&error, request) => error,
                             answer => return answer,
                         },

@@ -198,13 +198,14 @@ impl<D: Send + Sync + 'static> Owner<D> {
         }
     }
 
-    /// Runs `handler` of the method `name` with the data of shard `number`, if this node owns it.
+    /// Runs `handler` of the method `name` with the data of shard `number`, if this node owns it. The outer error is
+    /// the node's, and the inner one the handler's.
     pub(super) async fn call<T, F: Future<Output = Result<T, Rejection>>>(
         &self,
         number: u32,
         name: &'static str,
         handler: impl FnOnce(Arc<D>) -> F,
-    ) -> Result<T, Rejection> {
+    ) -> Result<Result<T, Rejection>, Rejection> {
         let found = self.open.borrow().get(&number).cloned();
         let open = match found {
             Some(open) => open,
@@ -228,7 +229,7 @@ impl<D: Send + Sync + 'static> Owner<D> {
                 "the node has lost the shard during the call",
             ));
         }
-        answer
+        Ok(answer)
     }
 
     /// Waits briefly for a shard that this node is about to open. Any other call must go to the owner at once.

@@ -1,10 +1,10 @@
 //! Rejections and errors that are the same for every implementation of the network.
 
 use bytes::Bytes;
-use rivven_types::{NodeId, internal::encoding};
+use rivven_types::NodeId;
 
 use super::{CallError, Rejection};
-use crate::{MethodSpec, limits::MAX_REJECTION_TEXT};
+use crate::MethodSpec;
 
 /// Rejection of calls during a shutdown.
 pub fn shutting_down() -> Rejection {
@@ -21,11 +21,23 @@ pub fn refuse_len(spec: &MethodSpec, len: usize) -> Option<Rejection> {
 
 /// Encodes a rejection, after truncating its code and its message to 4,096 bytes each. The result is always `Some`,
 /// because every code and message can be encoded.
-pub fn encode(mut rejection: Rejection) -> Option<Bytes> {
-    for text in [&mut rejection.code, &mut rejection.message] {
-        text.truncate(text.floor_char_boundary(MAX_REJECTION_TEXT));
+pub fn encode(rejection: &Rejection) -> Option<Bytes> {
+    rejection.encode().map(Bytes::from)
+}
+
+/// Decodes the rejection that a peer has sent.
+#[must_use]
+pub fn decode(body: &[u8]) -> Rejection {
+    Rejection::decode(body)
+}
+
+/// Returns the error of a call of a program's method, for a peer that does not tell whether the handler has begun.
+#[must_use]
+pub fn for_program(error: CallError) -> CallError {
+    match error {
+        CallError::Rejected(rejection) => CallError::Rejected(rejection.for_program()),
+        error => error,
     }
-    Some(encoding::to_vec(&rejection).ok()?.into())
 }
 
 /// Error after the shutdown of this node.

@@ -80,7 +80,9 @@ fn start(network: &SharedHub, endpoint: &Arc<Endpoint>, request: Request) {
         let caller = (request.endpoint.role, false);
         let router = &endpoint.router;
         let namesake = router.refuse_namesake(id, request.method.name_hash());
-        namesake.or_else(|| router.refuse(id, class, caller, request.body.len()))
+        namesake
+            .or_else(|| router.refuse(id, class, caller, request.body.len()))
+            .or_else(|| router.refuse_as_non_leader(id, request.method.partition))
     };
     if let Some(rejection) = refusal {
         refused(request.method.class.name(), &rejection);

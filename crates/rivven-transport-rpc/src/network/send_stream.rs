@@ -24,6 +24,7 @@ use super::{TransferPipe, TransferSpec, TransportParts as _};
 use crate::{
     CallError, Interruption, MAX_CHUNK_BYTES, Rejection, Transfer, TransferCtx, TransferError, Transport,
     call::deadline::{after, later},
+    method::FIRST_PROGRAM_ID,
     metrics::{Direction, TransferMetrics},
     stream::{Broken, Frame, FrameReader, FrameWriter, MAX_BODY_BYTES, window::Window},
 };
@@ -74,7 +75,12 @@ impl Transport {
             return Err(not_sent(cause));
         }
         let mut source = |offset| source(offset).boxed();
-        let receipt = send(self, to, spec, encoded.into(), &mut source, &ctx).await?;
+        let receipt = match send(self, to, spec, encoded.into(), &mut source, &ctx).await {
+            Err(TransferError::Rejected(rejection)) if T::ID >= FIRST_PROGRAM_ID => {
+                return Err(TransferError::Rejected(rejection.for_program()));
+            }
+            receipt => receipt?,
+        };
         encoding::from_bytes(&receipt).map_err(|error| TransferError::MaybeExecuted {
             node: to,
             cause: format!("{}: the receipt is not understood: {error}", spec.name),
@@ -317,11 +323,7 @@ impl<'a> Sender<'a> {
     fn outcome(&self, frame: Frame) -> Result<Bytes, TransferError> {
         match frame {
             Frame::Receipt(receipt) => Ok(receipt),
-            Frame::Rejected(body) => Err(TransferError::Rejected(
-                encoding::from_bytes(&body).unwrap_or_else(|_| {
-                    Rejection::new("malformed-rejection", "the peer's refusal cannot be read")
-                }),
-            )),
+            Frame::Rejected(body) => Err(TransferError::Rejected(Rejection::decode(&body))),
             Frame::Lost => Err(TransferError::MaybeExecuted {
                 node: self.to,
                 cause: "the handler ended without an answer; see the peer's log".into(),

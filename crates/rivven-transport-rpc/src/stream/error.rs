@@ -14,9 +14,9 @@ pub enum TransferError {
     /// No byte of the content was sent: the peer cannot be reached, or has too many transfers. Not done.
     #[error(transparent)]
     NotBegun(CallError),
-    /// The peer or its handler refused; the code says why. Not done, unless the handler ran and only its
-    /// receipt could not be sent: then unknown.
-    #[error("refused by the peer: {} ({})", .0.message, .0.code)]
+    /// The transfer was refused, or its handler has failed; the code says why. Not done only if the library has refused the
+    /// transfer before the handler began.
+    #[error("{}", CallError::Rejected(.0.clone()))]
     Rejected(Rejection),
     /// The transfer ended before all of it was sent. Not done. The peer may keep the received part, so that a
     /// retry continues from there.

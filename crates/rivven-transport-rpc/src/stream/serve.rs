@@ -14,7 +14,7 @@ use crate::{
     Caller, Class, Rejection,
     call::{check::CallerCheck, encode_answer, failures},
     identity::Role,
-    method::is_taken,
+    method::{FIRST_PROGRAM_ID, is_taken},
     metrics::{CallMetrics, Direction, TransferMetrics, refused},
 };
 
@@ -52,7 +52,10 @@ impl Handlers {
                 let header = crate::decode::prefix(&header).map_err(|error| {
                     Rejection::new("malformed-request", format!("{}: {error}", spec.name))
                 })?;
-                let receipt = handler(caller, header, Offered(pipe)).await?;
+                let receipt = match handler(caller, header, Offered(pipe)).await {
+                    Err(error) if T::ID >= FIRST_PROGRAM_ID => return Err(error.of_handler()),
+                    receipt => receipt?,
+                };
                 encode_answer(spec.name, "a receipt of ", &receipt, spec.max_receipt)
             })
         });
@@ -128,7 +131,7 @@ impl Handlers {
         };
         let final_frame = match answer {
             Ok(Ok(receipt)) => Frame::Receipt(receipt),
-            Ok(Err(rejection)) => failures::encode(rejection).map_or(Frame::Lost, Frame::Rejected),
+            Ok(Err(rejection)) => failures::encode(&rejection).map_or(Frame::Lost, Frame::Rejected),
             Err(_panic) => {
                 error!(target: LOG_TARGET, transfer = id, peer = from, "handler panicked");
                 Frame::Lost
