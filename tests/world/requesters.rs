@@ -21,6 +21,7 @@ use rivven_cluster::{
     transport::{CallCtx, CallError, Rejection, methods},
 };
 use rivven_sim::{Host, World, run};
+use rivven_transport_rpc::internal::RouterParts as _;
 use tokio::time::{Instant, sleep};
 
 use crate::stock::{Stock, stock};
@@ -40,9 +41,9 @@ async fn start(world: &World) -> Vec<Host<Cluster>> {
     for host in &hosts {
         let router = host.cluster().unwrap().router();
         let calls = Arc::clone(&calls);
-        router.register::<Busy, _, _>(move |_, code| {
+        router.register_guarded::<Busy, _, _>(move |code| {
             let is_served = calls.fetch_add(1, Ordering::Relaxed) % 3 == 2;
-            async move { is_served.then_some(()).ok_or(Rejection::new(code, "busy")) }
+            async move { is_served.then_some(Ok(())).ok_or(Rejection::new(code, "busy")) }
         });
         router.register::<Hang, _, _>(|_, ()| pending());
     }

@@ -5,6 +5,7 @@ mod conditions;
 mod failure;
 mod give_up;
 mod lead;
+mod leader_calls;
 mod lease;
 mod machine;
 mod recorder;
@@ -240,6 +241,8 @@ pub struct DutySource {
     pub(crate) sizes: crate::usage::cache::Cache,
     pub(crate) shards: Arc<crate::shard_status::ShardService>,
     assignments: OnceLock<Arc<Assignments>>,
+    /// Whether the program has asked for the duties of topics with data.
+    takes_duties: AtomicBool,
 }
 
 impl DutySource {
@@ -260,6 +263,7 @@ impl DutySource {
             sizes: Default::default(),
             shards: Arc::default(),
             assignments: OnceLock::new(),
+            takes_duties: AtomicBool::new(false),
         }
     }
 
@@ -286,6 +290,7 @@ impl DutySource {
 
     /// Duties of this node from now on.
     pub(crate) fn duties(&self) -> Duties {
+        self.takes_duties.store(true, Ordering::Release);
         self.stream(Machine::new(self.context.start()))
     }
 

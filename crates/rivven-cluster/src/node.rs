@@ -161,7 +161,7 @@ impl LocalNode {
         let monitor = Arc::new(Monitor::new(&raft, &context, &published, &peers, &keys.keyring));
         let node = Self {
             tokens: JoinTokens::serve(&router, (issuer, first_key), &raft, &context, &published),
-            duties: Arc::new(DutySource::new(&raft, &context, &published, &peers, &tasks)),
+            duties: DutySource::new(&raft, &context, &published, &peers, &tasks).guarding(&router),
             reporter: Reporter::serve(&router, &monitor),
             instruments: Instruments::serve(&router, &monitor, &tasks),
             monitor,

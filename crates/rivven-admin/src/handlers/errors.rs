@@ -56,7 +56,7 @@ fn explained(status: StatusCode, code: &str, message: &str, transient: &str) -> 
 
 /// Refusal by admission.
 impl From<Rejection> for ApiError {
-    fn from(Rejection { code, message }: Rejection) -> Self {
+    fn from(Rejection { code, message, .. }: Rejection) -> Self {
         let (status, code) = match code.as_str() {
             code @ ("request-quota" | "append-quota") => (StatusCode::TOO_MANY_REQUESTS, code),
             "maybe-executed" => (StatusCode::GATEWAY_TIMEOUT, "unknown-outcome"),

@@ -5,23 +5,25 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc,
+        Arc, Mutex, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
 use rivven_partition::{LeaderEpoch, MAX_CHANGES_PER_COMMAND, PartitionMap, ReplicaCommand, Start};
 
-use super::{FailureCause, replica::PartitionKey};
+use super::{FailureCause, lead::Leadership, replica::PartitionKey};
 
 /// Maximum length of the reason of a failure, in characters; the rest is cut off.
 const MAX_REASON_CHARS: usize = 256;
 
-/// Flags that the duties of one partition share, readable without a lock.
+/// Flags that the duties of one partition share. A check of the leadership reads them without a lock.
 #[derive(Debug, Default)]
 pub(super) struct Flags {
     /// Highest epoch that this process released.
     pub(super) released_epoch: AtomicU64,
+    /// Leadership that the program has opened last.
+    pub(super) opened: Mutex<Option<(LeaderEpoch, Weak<Leadership>)>>,
     /// Never reset: the duties after a repair get new flags.
     failed: AtomicBool,
 }
@@ -117,6 +119,7 @@ impl Conditions {
         let new = || {
             Arc::new(Flags {
                 released_epoch: AtomicU64::new(0),
+                opened: Mutex::default(),
                 failed: AtomicBool::new(self.failed.contains_key(&key)),
             })
         };

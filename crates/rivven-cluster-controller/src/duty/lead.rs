@@ -129,7 +129,9 @@ impl Lead {
 
     /// Marks the partition as open.
     pub(crate) fn open(&self) {
-        self.0.open.store(true, Ordering::Release);
+        if !self.0.open.swap(true, Ordering::AcqRel) {
+            *lock(&self.0.flags.opened) = Some((self.0.epoch, Arc::downgrade(&self.0)));
+        }
         drop(self.0.assignments.lease.renew_soon(self.0.since));
     }
 

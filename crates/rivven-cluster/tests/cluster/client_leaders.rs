@@ -23,33 +23,29 @@ methods! {
     FollowLeaders = 0x0230, "cluster.follow-leaders", Client, 16 => 16, () => (), Roles::ANY;
 }
 
-/// Serves [`Do`], and notes each execution in `done`. The first call finds the partition not open yet.
+/// Serves [`Do`], and notes each execution in `done`.
 fn serve(node: &Cluster, done: &Arc<Mutex<Vec<String>>>) {
-    let state = (node.downgrade(), Arc::clone(done), Arc::new(Mutex::new(false)));
-    node.router()
-        .serve(Do, &state, |(node, done, is_open), what| async move {
-            let (me, partitions) = node
-                .upgrade()
-                .map(|node| (node.node_id(), node.partitions()))
-                .unwrap();
-            if !std::mem::replace(&mut *is_open.lock().unwrap(), true) {
-                return Err(Lapsed::NotOpen.into());
-            }
-            if !partitions
-                .leader("orders", 0)
-                .is_ok_and(|leader| leader.node == me)
-            {
-                return Err(Lapsed::Superseded.into());
-            }
-            done.lock().unwrap().push(what.clone());
-            match what.as_str() {
-                "fail late" => Err(Rejection::maybe_executed(Lapsed::Unconfirmed)),
-                "refuse" => Err(Rejection::new("bad-record", "send another one")),
-                "take a while" => sleep(GRACE / 5).map(|()| Ok(me)).await,
-                "hang" => std::future::pending().await,
-                _ => Ok(me),
-            }
-        });
+    let state = (node.downgrade(), Arc::clone(done));
+    node.router().serve(Do, &state, |(node, done), what| async move {
+        let (me, partitions) = node
+            .upgrade()
+            .map(|node| (node.node_id(), node.partitions()))
+            .unwrap();
+        if !partitions
+            .leader("orders", 0)
+            .is_ok_and(|leader| leader.node == me)
+        {
+            return Err(Lapsed::Superseded.into());
+        }
+        done.lock().unwrap().push(what.clone());
+        match what.as_str() {
+            "fail late" => Err(Rejection::maybe_executed(Lapsed::Unconfirmed)),
+            "refuse" => Err(Rejection::new("bad-record", "send another one")),
+            "take a while" => sleep(GRACE / 5).map(|()| Ok(me)).await,
+            "hang" => std::future::pending().await,
+            _ => Ok(me),
+        }
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -83,7 +79,7 @@ async fn a_call_finds_the_leader_of_a_partition_and_is_executed_at_most_once() {
     for (partition, what, code, outcome) in [
         (1, "elsewhere", "unknown-partition", Outcome::NotDone),
         (0, "longer than the method allows", "not-sent", Outcome::NotDone),
-        (0, "refuse", "bad-record", Outcome::NotDone),
+        (0, "refuse", "bad-record", Outcome::Unknown),
         (0, "fail late", "maybe-executed", Outcome::Unknown),
     ] {
         assert_eq!(failure(partition, what).await, (code.into(), outcome), "{what}");

@@ -240,7 +240,7 @@ fn failed(node: NodeId, error: &CallError) -> ClientError {
              operator with `rivven-node cert issue --operator NAME`, and name its directory with --tls-dir"
                 .to_owned(),
         ),
-        CallError::Rejected(Rejection { code, message }) => (&**code, message.clone()),
+        CallError::Rejected(Rejection { code, message, .. }) => (&**code, message.clone()),
         error if error.outcome() == Outcome::Unknown => {
             let message = format!("no answer from node {node}: {error}; the request may have taken effect");
             ("no-answer", message)

@@ -11,13 +11,10 @@ use std::{
 use bytes::Bytes;
 use quinn::VarInt;
 use rivven_transport_rpc::{
-    CallCtx, CallError, Class, MethodSpec, Rejection, TaskGroup,
+    CallCtx, CallError, Class, MethodSpec, TaskGroup,
     internal::{CallLimits, Ticks, failures, max_frame},
 };
-use rivven_types::{
-    NodeId,
-    internal::{encoding, lock},
-};
+use rivven_types::{NodeId, internal::lock};
 use tokio::{
     sync::Notify,
     time::{Instant, timeout_at},
@@ -27,7 +24,7 @@ use tracing::{debug, warn};
 use super::{
     carrier::{Connection, RecvStream, SendStream},
     frame::{Decoder, FrameError, Head, Kind, Part},
-    hello::NAMED_CALLS,
+    hello::{LEADER_CALLS, NAMED_CALLS},
     pending::{Answer, Entered, Pending},
     read::StreamError,
     write::{Outbox, Outgoing},
@@ -135,6 +132,7 @@ impl CallStream {
         let kind = Kind::Request {
             deadline_ms: u32::try_from(remaining).unwrap_or(u32::MAX).max(1),
             name_hash: method.name_hash().filter(|_| self.version >= NAMED_CALLS),
+            partition: method.partition.filter(|_| self.version >= LEADER_CALLS),
             trace: ctx.trace,
         };
         let Some(entered) = self.enter(method, ctx.deadline) else {
@@ -335,14 +333,9 @@ fn limit(pending: &mut Pending, head: Head) -> Result<Option<usize>, FrameError>
 fn answer(head: Head, body: Bytes) -> Answer {
     match head.kind {
         Kind::Response => Answer::Response(body),
-        Kind::Rejection => Answer::Rejected(decode_rejection(&body)),
+        Kind::Rejection => Answer::Rejected(failures::decode(&body)),
         Kind::Lost | Kind::Request { .. } | Kind::Cancel => Answer::Lost,
     }
-}
-
-fn decode_rejection(body: &[u8]) -> Rejection {
-    encoding::from_bytes(body)
-        .unwrap_or_else(|_| Rejection::new("malformed-rejection", "the peer's refusal cannot be read"))
 }
 
 /// Call in flight. Cancelled if dropped before it was answered.

@@ -4,7 +4,7 @@
 mod tests;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use rivven_transport_rpc::TraceContext;
+use rivven_transport_rpc::{TraceContext, internal::CalledPartition};
 
 /// Size of the common header in bytes: length, kind, flags, method, call number.
 pub(super) const PREFIX_LEN: usize = 4 + 1 + 1 + 2 + 8;
@@ -19,10 +19,13 @@ const DEADLINE_LEN: usize = 4;
 const MAX_JOIN_REQUEST: usize = 16 << 10;
 
 /// Longest header in bytes.
-pub(super) const MAX_HEAD: usize = PREFIX_LEN + DEADLINE_LEN + NAME_HASH_LEN + TRACE_LEN;
+pub(super) const MAX_HEAD: usize = PREFIX_LEN + DEADLINE_LEN + NAME_HASH_LEN + PARTITION_LEN + TRACE_LEN;
 
 /// Size of the hash of a method's name in bytes.
 const NAME_HASH_LEN: usize = 4;
+
+/// Size of a partition in bytes: id of the topic, number.
+const PARTITION_LEN: usize = 8 + 4;
 
 /// Size of an encoded trace context in bytes: trace id, span id, flags.
 const TRACE_LEN: usize = 16 + 8 + 1;
@@ -33,6 +36,9 @@ const TRACED: u8 = 0x01;
 /// Flag of a request, from protocol version 2 on: the hash of the method's name follows the remaining time.
 const NAMED: u8 = 0x02;
 
+/// Flag of a request, from protocol version 3 on: a partition precedes the trace context.
+const FOR_LEADER: u8 = 0x04;
+
 /// Kind of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -42,6 +48,8 @@ pub(super) enum Kind {
         deadline_ms: u32,
         /// Hash of the name of the caller's method.
         name_hash: Option<u32>,
+        /// Partition that the receiver must lead.
+        partition: Option<CalledPartition>,
         /// Trace context of the caller.
         trace: Option<TraceContext>,
     },
@@ -68,10 +76,16 @@ impl Kind {
 
     const fn flags(self) -> u8 {
         match self {
-            Self::Request { name_hash, trace, .. } => {
+            Self::Request {
+                name_hash,
+                partition,
+                trace,
+                ..
+            } => {
                 let named = if name_hash.is_some() { NAMED } else { 0 };
                 let traced = if trace.is_some() { TRACED } else { 0 };
-                named | traced
+                let for_leader = if partition.is_some() { FOR_LEADER } else { 0 };
+                named | traced | for_leader
             }
             Self::Response | Self::Rejection | Self::Cancel | Self::Lost => 0,
         }
@@ -113,7 +127,8 @@ impl Head {
     const fn request_len(flags: u8) -> usize {
         let name_hash = if flags & NAMED != 0 { NAME_HASH_LEN } else { 0 };
         let trace = if flags & TRACED != 0 { TRACE_LEN } else { 0 };
-        PREFIX_LEN + DEADLINE_LEN + name_hash + trace
+        let partition = if flags & FOR_LEADER != 0 { PARTITION_LEN } else { 0 };
+        PREFIX_LEN + DEADLINE_LEN + name_hash + partition + trace
     }
 
     /// Length of the header in bytes.
@@ -140,12 +155,17 @@ impl Head {
         if let Kind::Request {
             deadline_ms,
             name_hash,
+            partition,
             trace,
         } = self.kind
         {
             out.put_u32(deadline_ms);
             if let Some(name_hash) = name_hash {
                 out.put_u32(name_hash);
+            }
+            if let Some(partition) = partition {
+                out.put_u64(partition.topic);
+                out.put_u32(partition.number);
             }
             if let Some(trace) = trace {
                 out.put_slice(&trace.trace_id());
@@ -172,7 +192,7 @@ impl Head {
         let mut left = counted.checked_sub(COUNTED).ok_or(FrameError::TooShort)?;
         match (kind, flags) {
             (0..=4, 0) => {}
-            (0, flags) if flags & !(TRACED | NAMED) == 0 => {}
+            (0, flags) if flags & !(TRACED | NAMED | FOR_LEADER) == 0 => {}
             (0..=4, flags) => return Err(FrameError::Flags(flags)),
             (kind, _) => return Err(FrameError::Kind(kind)),
         }
@@ -189,6 +209,10 @@ impl Head {
                 Kind::Request {
                     deadline_ms: rest.get_u32(),
                     name_hash: (flags & NAMED != 0).then(|| rest.get_u32()),
+                    partition: (flags & FOR_LEADER != 0).then(|| CalledPartition {
+                        topic: rest.get_u64(),
+                        number: rest.get_u32(),
+                    }),
                     trace: rest.first_chunk().filter(|_| traced).and_then(decode_trace),
                 }
             }

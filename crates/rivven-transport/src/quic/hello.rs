@@ -25,10 +25,13 @@ const MAGIC: &[u8; 4] = b"RVVN";
 
 /// Oldest and newest protocol version of this release. Each release also supports the version before its own, except
 /// for version 0, which was unstable.
-pub(super) const VERSIONS: Versions = (1, 2);
+pub(super) const VERSIONS: Versions = (1, 3);
 
 /// First protocol version in which a request may carry the hash of its method's name.
 pub(super) const NAMED_CALLS: u16 = 2;
+
+/// First protocol version in which a request may name a partition.
+pub(super) const LEADER_CALLS: u16 = 3;
 
 /// Length of a hello of version 1 in bytes. Later versions may append fields, up to [`MAX_LEN`].
 const LEN: usize = 4 + 2 + 2 + 1 + 16 + 8 + 16 + 8 + 1 + 16 + 2;
@@ -356,7 +359,7 @@ mod tests {
         let expected = [
             "5256564e",
             "0001",
-            "0002",
+            "0003",
             "01",
             "01010101010101010101010101010101",
             "0000000000000002",
@@ -392,16 +395,16 @@ mod tests {
             assert_eq!(Hello::decode(&bytes, VERSIONS), Err(expected));
         };
         check(0, b'X', Refusal::Malformed);
-        check(5, 3, Refusal::Malformed);
+        check(5, 4, Refusal::Malformed);
         check(8, 3, Refusal::Malformed);
         check(LEN - 19, 5, Refusal::Malformed);
         let future = Hello {
-            versions: (3, 4),
+            versions: (4, 5),
             ..hello()
         };
         let refused = Refusal::Version {
             ours: VERSIONS,
-            theirs: (3, 4),
+            theirs: (4, 5),
         };
         // The versions are read first, whatever the length.
         for len in [HEAD_LEN, LEN] {
@@ -429,7 +432,7 @@ mod tests {
             .to_string()
         };
         assert!(text((0, 0)).contains("stop all nodes"), "{}", text((0, 0)));
-        assert!(text((3, 4)).contains("one release at a time"), "{}", text((3, 4)));
+        assert!(text((4, 5)).contains("one release at a time"), "{}", text((4, 5)));
     }
 
     proptest! {

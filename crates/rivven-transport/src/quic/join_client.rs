@@ -166,6 +166,7 @@ async fn exchange(connection: &Connection, method: MethodSpec, body: &[u8]) -> R
         kind: Kind::Request {
             deadline_ms: u32::try_from(JOIN_CALL_TIMEOUT.as_millis()).unwrap_or(u32::MAX),
             name_hash: None,
+            partition: None,
             trace: None,
         },
         method: method.id,

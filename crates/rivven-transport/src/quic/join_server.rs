@@ -170,7 +170,7 @@ async fn write_answer(
 ) -> Result<(), StreamError> {
     let (kind, body) = match answer {
         Some(Ok(body)) => (Kind::Response, body),
-        Some(Err(rejection)) => (Kind::Rejection, failures::encode(rejection).unwrap_or_default()),
+        Some(Err(rejection)) => (Kind::Rejection, failures::encode(&rejection).unwrap_or_default()),
         None => (Kind::Lost, Bytes::new()),
     };
     let len = body.len();

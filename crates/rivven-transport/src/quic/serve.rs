@@ -15,7 +15,7 @@ use quinn::{VarInt, WriteError};
 use rivven_transport_rpc::{
     Caller, Class, MAX_CALL_TIME, PeerIdentity, Rejection, TaskGroup, TraceContext,
     admission::MemoryPermit,
-    internal::{Dispatch as _, failures, max_frame},
+    internal::{CalledPartition, Dispatch as _, failures, max_frame},
 };
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -177,11 +177,12 @@ impl ServedStream {
                     Kind::Request {
                         deadline_ms,
                         name_hash,
+                        partition,
                         trace,
                     } => {
                         let permit = self.acquire(head.len, calls).await?;
                         let remaining = Duration::from_millis(deadline_ms.into()).min(MAX_CALL_TIME);
-                        let memory = match self.admit(head.method, name_hash, head.len) {
+                        let memory = match self.admit(head.method, name_hash, partition, head.len) {
                             Ok(memory) => memory,
                             Err(rejection) => {
                                 decoder.skip();
@@ -233,10 +234,15 @@ impl ServedStream {
         &self,
         method: u16,
         name_hash: Option<u32>,
+        partition: Option<CalledPartition>,
         len: usize,
     ) -> Result<Option<MemoryPermit>, Rejection> {
         let namesake = self.shared.router.refuse_namesake(method, name_hash);
-        if let Some(rejection) = namesake.or_else(|| self.refuse(method, len)) {
+        let as_non_leader = || self.shared.router.refuse_as_non_leader(method, partition);
+        if let Some(rejection) = namesake
+            .or_else(|| self.refuse(method, len))
+            .or_else(as_non_leader)
+        {
             return Err(rejection);
         }
         match &self.principal {
@@ -367,7 +373,7 @@ fn frame_of(ended: Ended<Answer, Call>) -> Outgoing {
 fn answer_frame(head: Head, outcome: std::thread::Result<Answer>, mut permit: ServedPermit) -> Outgoing {
     let (kind, body) = match outcome {
         Ok(Ok(response)) => (Kind::Response, response),
-        Ok(Err(rejection)) => match failures::encode(rejection) {
+        Ok(Err(rejection)) => match failures::encode(&rejection) {
             Some(body) => (Kind::Rejection, body),
             None => (Kind::Lost, Bytes::new()),
         },

@@ -90,7 +90,7 @@ async fn each_failure_tells_whether_the_peer_has_acted(start: Start) {
     async fn check<M: Method>(from: &Transport, to: NodeId, request: M::Request, ms: u64, code: &str) {
         let error = from.call::<M>(to, &request, ctx(ms)).await.err().unwrap();
         let outcome = match code {
-            "maybe-executed" => Outcome::Unknown,
+            "maybe-executed" | "no-such-luck" => Outcome::Unknown,
             _ => Outcome::NotDone,
         };
         assert_eq!((error.code(), error.outcome()), (code, outcome), "{error}");

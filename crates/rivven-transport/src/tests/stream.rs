@@ -219,8 +219,8 @@ async fn check(pair: &Pair, idle: Duration) {
             .unwrap_err();
         assert_eq!((error.code(), error.outcome()), (code, outcome), "{error}");
     };
-    check(Behaviour::Refuse, "no-room", Outcome::NotDone).await;
-    check(Behaviour::RefuseAfter(2), "no-room", Outcome::NotDone).await;
+    check(Behaviour::Refuse, "no-room", Outcome::Unknown).await;
+    check(Behaviour::RefuseAfter(2), "no-room", Outcome::Unknown).await;
     receiver.ended.wait_for(&["refused"]).await;
     check(Behaviour::Panic, "maybe-executed", Outcome::Unknown).await;
     check(Behaviour::Hang(0), "transfer-stalled", Outcome::NotDone).await;

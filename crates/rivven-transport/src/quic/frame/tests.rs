@@ -23,6 +23,7 @@ const fn request(trace: Option<TraceContext>) -> Kind {
     Kind::Request {
         deadline_ms: 0x0506,
         name_hash: None,
+        partition: None,
         trace,
     }
 }
@@ -55,6 +56,18 @@ fn golden_vector() {
     ]
     .concat();
     check(request(Some(trace())), 5, &traced);
+    let for_leader = Kind::Request {
+        deadline_ms: 0x0506,
+        name_hash: Some(7),
+        partition: Some(CalledPartition { topic: 8, number: 9 }),
+        trace: None,
+    };
+    let fields = [0, 0, 5, 6, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 9];
+    check(
+        for_leader,
+        5,
+        &[&[0, 0, 0, 37, 0, 6], &call[..], &fields].concat(),
+    );
     check(Kind::Response, 5, &[&[0, 0, 0, 17, 1, 0], &call[..]].concat());
     check(Kind::Rejection, 5, &[&[0, 0, 0, 17, 2, 0], &call[..]].concat());
     check(Kind::Cancel, 0, &[&[0, 0, 0, 12, 3, 0], &call[..]].concat());
@@ -76,7 +89,7 @@ fn invalid_frames_are_refused() {
         FrameError::TooShort,
     );
     check(Kind::Response, |bytes| bytes[4] = 5, FrameError::Kind(5));
-    check(request(None), |bytes| bytes[5] = 4, FrameError::Flags(4));
+    check(request(None), |bytes| bytes[5] = 8, FrameError::Flags(8));
     check(
         Kind::Response,
         |bytes| bytes[5] = TRACED,
@@ -149,13 +162,16 @@ fn a_complete_body_shares_the_received_chunk_and_a_split_one_is_joined() {
 fn frame() -> impl Strategy<Value = (Head, Vec<u8>)> {
     let traced = prop_oneof![Just(None), Just(Some(trace()))];
     let kind = prop_oneof![
-        (any::<u32>(), any::<Option<u32>>(), traced).prop_map(|(deadline_ms, name_hash, trace)| {
-            Kind::Request {
-                deadline_ms,
-                name_hash,
-                trace,
+        (any::<(u32, Option<u32>, Option<(u64, u32)>)>(), traced).prop_map(
+            |((deadline_ms, name_hash, partition), trace)| {
+                Kind::Request {
+                    deadline_ms,
+                    name_hash,
+                    partition: partition.map(|(topic, number)| CalledPartition { topic, number }),
+                    trace,
+                }
             }
-        }),
+        ),
         Just(Kind::Response),
         Just(Kind::Rejection),
         Just(Kind::Cancel),

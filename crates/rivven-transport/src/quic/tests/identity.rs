@@ -84,12 +84,12 @@ async fn nodes_without_a_common_version_refuse_each_other_and_name_both_ranges()
     let ca = authority();
     let one = start(identity(&ca, 1));
     let mut later = quic(identity(&ca, 2));
-    later.versions = (3, 7);
+    later.versions = (4, 7);
     let later = later.start().unwrap();
     introduce(&one, &later);
     introduce(&later, &one);
     let ours = hello::VERSIONS;
-    let theirs = (3, 7);
+    let theirs = (4, 7);
     // In either direction, the answering node refuses, and its text reaches the other side in the close
     // frame.
     for (from, to, ours, theirs) in [(&one, 2, theirs, ours), (&later, 1, ours, theirs)] {

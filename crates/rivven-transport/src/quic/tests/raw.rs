@@ -170,6 +170,7 @@ async fn a_peer_that_stops_the_stream_of_answers_loses_the_connection() {
         kind: Kind::Request {
             deadline_ms: 60_000,
             name_hash: None,
+            partition: None,
             trace: None,
         },
         method: Echo::ID,
