@@ -17,8 +17,8 @@ use futures_util::{FutureExt as _, future::join_all};
 use rivven_cluster::{
     Client, Cluster, DataPlane, Lapsed, Lead, NodeId, Outcome, Release, Replica, StartError, TopicSpec,
     calls::{Requester, Retry},
-    identity::Roles,
-    shards::OwnerMethod,
+    identity::{Role, Roles},
+    shards::{OwnerMethod, Shard},
     transport::{CallCtx, CallError, Method, Rejection, methods},
 };
 use rivven_sim::{Host, World, run};
@@ -126,6 +126,8 @@ struct Seen {
     /// Code with which all nodes refuse the methods under test.
     refusal: Option<&'static str>,
     leads: BTreeMap<NodeId, Lead>,
+    /// Id of the client in the network.
+    client: NodeId,
 }
 
 type Shared = Arc<Mutex<Seen>>;
@@ -258,12 +260,16 @@ fn serve(cluster: &Cluster, seen: &Shared) -> Result<(), StartError> {
     router.serve(Once, &state, handler);
     router.serve(Again, &state, handler);
     let of_check = Arc::clone(seen);
-    router.check_callers(move |_, name| {
+    router.check_callers(move |caller, name| {
+        let mut seen = of_check.lock().unwrap();
+        if caller.role == Some(Role::Client) {
+            seen.client = caller.peer.node;
+        }
         let is_tested = [Once::NAME, Again::NAME, OwnedOnce::NAME, OwnedAgain::NAME].contains(&name);
-        let code = of_check.lock().unwrap().refusal.filter(|_| is_tested)?;
+        let code = seen.refusal.filter(|_| is_tested)?;
         Some(ready(Err(Rejection::new(code, "refused"))).boxed())
     });
-    let gain = move |_| ready(Ok(state.clone()));
+    let gain = move |_: Shard| ready(Ok(state.clone()));
     if cluster.node_id() == CALLER {
         return cluster
             .shards("callers", 1, gain)?
@@ -444,7 +450,7 @@ async fn lose_answers(world: World, point: Point) {
             let host = rig.hosts.iter().find(|host| host.id() == node).unwrap();
             match (point, pair[0].is_from_client) {
                 (Point::NodeDies, _) => host.kill().await,
-                (_, true) => rig.world.network().cut(node, rig.client.transport().local().node),
+                (_, true) => rig.world.network().cut(node, rig.seen.lock().unwrap().client),
                 (_, false) => rig.world.network().cut(node, CALLER),
             }
             sleep(LIMIT / 2).await;

@@ -99,8 +99,9 @@ pub trait Method: Send + Sync + 'static {
     /// Keys that a call of a client may touch, and its cost. The [`Router`](crate::Router) enforces both, so the handler
     /// needs no guard of its own.
     ///
-    /// Without a declaration, a method of this project is not served to clients. A method of a program is open to all
-    /// its [roles](Self::ROLES), and costs [`Cost::UNMETERED`](crate::admission::Cost::UNMETERED).
+    /// Without a declaration, a method of this project is not served to clients. A method of a program needs
+    /// permission to write `rivven/methods/NAME/`, which a client without restrictions has, and costs
+    /// [`Cost::UNMETERED`](crate::admission::Cost::UNMETERED).
     const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = None;
     /// Request body.
     type Request: Serialize + DeserializeOwned + Send + Sync + 'static;

@@ -296,13 +296,13 @@ impl Transport {
     ///
     /// # Errors
     /// [`CallError`]; its [`outcome`](CallError::outcome) says whether the peer may have acted.
-    pub async fn call<M: Method>(
+    pub fn call<M: Method>(
         &self,
         to: NodeId,
         request: &M::Request,
         ctx: CallCtx,
-    ) -> Result<M::Response, CallError> {
-        self.call_leader_of::<M>(to, None, request, ctx).await
+    ) -> impl Future<Output = Result<M::Response, CallError>> {
+        self.call_leader_of::<M>(to, None, request, ctx)
     }
 
     /// Like [`Self::call`]. With a `partition`, the node refuses the call of a program unless it leads that partition.

@@ -34,7 +34,7 @@ use crate::{
     call::{check::CallerCheck, encode_answer, failures},
     decode,
     identity::{Principal, Rights, Role, Roles},
-    method::{CalledPartition, FIRST_PROGRAM_ID, is_taken},
+    method::{CalledPartition, FIRST_PROGRAM_ID, declaration::refuse_ungranted, is_taken},
     metrics::{CallInProgress, CallMetrics, CallSide, refused as count_refusal},
     stream::{Handlers, TransferCheck},
 };
@@ -136,7 +136,8 @@ impl Router {
         self.register_with_rights::<M, _, _>(move |caller, _rights, request| handler(caller, request));
     }
 
-    /// Like [`Self::register`], for a handler that checks permissions itself: it also gets the rights of the sender.
+    /// Like [`Self::register`], for a handler that checks permissions itself: it also gets the rights of the sender. Declare
+    /// its method with [`checks_each_item`](admission::Declaration::checks_each_item).
     pub fn register_with_rights<M, F, Fut>(&self, handler: F)
     where
         M: Method,
@@ -196,12 +197,44 @@ impl Router {
                 }
             })
         });
+        let erased = match declared.is_none() && cost.is_some() {
+            true => self.behind_grant(spec.name, erased),
+            false => erased,
+        };
         self.insert(&Entry {
             spec,
             cost,
             is_answered_early: M::IS_ANSWERED_EARLY,
             handler: erased,
         });
+    }
+
+    /// Makes `handler` of the method `name`, which has no declaration, refuse clients that lack the grant for that name.
+    fn behind_grant(&self, name: &'static str, handler: Handler) -> Handler {
+        let refusals = self.refusals.clone();
+        Arc::new(move |caller: Caller, body: Bytes| -> Answer {
+            // A handler that calls its own node does so as that node, although its task still names the client.
+            if caller.role == Some(Role::Node) {
+                return handler(caller, body);
+            }
+            let refusals = refusals.clone();
+            let answer = handler(caller, body);
+            Box::pin(async move {
+                // The sender is known only once the answer is polled.
+                if let Some(sender) = Principal::current()
+                    && let Some(refusal) = refuse_ungranted(name, &sender)
+                {
+                    refusals.report(Refused {
+                        who: Some(&sender.name),
+                        from: sender.address,
+                        method: Some(name),
+                        code: &refusal.code,
+                    });
+                    return Err(refusal);
+                }
+                answer.await
+            })
+        })
     }
 
     fn insert(&self, entry: &Entry) {

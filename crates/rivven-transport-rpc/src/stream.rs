@@ -102,6 +102,8 @@ pub trait Transfer: Send + Sync + 'static {
     /// Longest encoded receipt in bytes, at most 64 KiB.
     const MAX_RECEIPT: usize;
     /// Roles that may send the transfer, by the sender's certificate. Default: nodes only.
+    ///
+    /// A client also needs permission to write `rivven/methods/NAME/`, which a client without restrictions has.
     const ROLES: Roles = Roles::NODE;
     /// Announcement of the transfer. Must let the receiver recognise a transfer that it has already received
     /// in part.

@@ -267,6 +267,7 @@ pub(super) fn open(
     let permit = to.transfers.try_acquire(nodes.0);
     let check = TransferCheck {
         role: from.role,
+        sender: None,
         expired: false,
         closing: to.closing.is_cancelled(),
         over_limit: permit.is_none(),

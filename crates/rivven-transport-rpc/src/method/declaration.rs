@@ -83,6 +83,21 @@ impl<Request, Response> Declaration<Request, Response> {
     }
 }
 
+/// Returns the refusal of the method or transfer `name` of a program, which has no declaration, unless `sender` may write the
+/// keys `rivven/methods/NAME/`.
+pub(crate) fn refuse_ungranted(name: &str, sender: &Principal) -> Option<Rejection> {
+    let granted = sender.access.keys()?;
+    let prefix = format!("rivven/methods/{name}/");
+    if sender.access.allows_keys(&prefix, true) {
+        return None;
+    }
+    let message = format!(
+        "{} may not call {name}, because its certificate grants only: {granted}; issue one with `--write {prefix}`",
+        sender.name
+    );
+    Some(Rejection::new("method-not-granted", message))
+}
+
 impl<Request, Response> fmt::Debug for Declaration<Request, Response> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Declaration")

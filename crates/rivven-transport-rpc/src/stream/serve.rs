@@ -13,8 +13,8 @@ use super::{Broken, Frame, FrameReader, FrameWriter, Transfer, TransferPipe, Tra
 use crate::{
     Caller, Class, Rejection,
     call::{check::CallerCheck, encode_answer, failures},
-    identity::Role,
-    method::{FIRST_PROGRAM_ID, is_taken},
+    identity::{Principal, Role},
+    method::{FIRST_PROGRAM_ID, declaration::refuse_ungranted, is_taken},
     metrics::{CallMetrics, Direction, TransferMetrics, refused},
 };
 
@@ -270,6 +270,8 @@ fn interrupted(broken: &Broken) -> Rejection {
 pub struct TransferCheck {
     /// Role in the sender's certificate.
     pub role: Role,
+    /// Sender, unless it is a member.
+    pub sender: Option<Arc<Principal>>,
     /// Whether that certificate had expired when the connection was made.
     pub expired: bool,
     /// Whether this node is shutting down.
@@ -300,6 +302,11 @@ impl TransferCheck {
         if self.expired {
             let text = "the sender's certificate has expired; renew it, nothing else is answered until then";
             return Some(Rejection::new("certificate-expired", text));
+        }
+        if let Some(sender) = &self.sender
+            && let Some(refusal) = refuse_ungranted(spec.name, sender)
+        {
+            return Some(refusal);
         }
         (header > spec.max_header).then(|| {
             let text = format!(

@@ -113,16 +113,55 @@ impl Node {
     }
 }
 
+/// Client that may read its own files, and call `OfProgram`.
 fn principal(name: &str) -> Arc<Principal> {
-    let grant = KeyGrant {
-        prefix: "files/own".into(),
-        may_write: false,
+    let grants = [("files/own", false), ("rivven/methods/of-program/", true)];
+    principal_with(name, AccessRole::Client, &grants)
+}
+
+fn principal_with(name: &str, role: AccessRole, grants: &[(&str, bool)]) -> Arc<Principal> {
+    let grant = |&(prefix, may_write): &(&str, bool)| KeyGrant {
+        prefix: prefix.into(),
+        may_write,
     };
     Arc::new(Principal {
         name: name.to_owned(),
         address: None,
-        access: Access::new(AccessRole::Client, vec![grant]).unwrap(),
+        access: Access::new(role, grants.iter().map(grant).collect()).unwrap(),
     })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_method_without_a_declaration_needs_the_grant_of_its_name() {
+    let node = Node::new();
+    let audited = Arc::new(AtomicUsize::new(0));
+    let refusals = Arc::clone(&audited);
+    node.router
+        .observe_refusals(move |_| _ = refusals.fetch_add(1, Ordering::Relaxed));
+    for (role, grants, is_served) in [
+        (AccessRole::Client, &[][..], true),
+        (AccessRole::Admin, &[], true),
+        (AccessRole::Client, &[("rivven/methods/", true)], true),
+        (AccessRole::Viewer, &[("rivven/methods/of-program/", true)], true),
+        (AccessRole::Viewer, &[], false),
+        (AccessRole::Manager, &[], false),
+        (AccessRole::Client, &[("jobs/", true)], false),
+        (AccessRole::Client, &[("", false)], false),
+        (AccessRole::Client, &[("rivven/methods/of/", true)], false),
+    ] {
+        let call = node.call_as_current::<OfProgram>("own", 1);
+        let answer = principal_with("a", role, grants).scope(call).await;
+        let seen = (
+            answer.err().map(|refusal| refusal.code),
+            node.handled.swap(0, Ordering::Relaxed),
+            audited.swap(0, Ordering::Relaxed),
+        );
+        let expected = match is_served {
+            true => (None, 1, 0),
+            false => (Some("method-not-granted".to_owned()), 0, 1),
+        };
+        assert_eq!(seen, expected, "{role} with {grants:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
