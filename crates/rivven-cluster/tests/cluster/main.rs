@@ -23,6 +23,7 @@ mod large_map;
 mod leads;
 mod locks;
 mod membership;
+mod method_grants;
 mod moving;
 mod one_node;
 mod recover;

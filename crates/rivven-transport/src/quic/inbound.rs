@@ -122,6 +122,7 @@ impl Served<'_> {
             shared: Arc::clone(self.shared),
             peer: self.caller.clone(),
             role: self.role(),
+            sender: self.principal.clone(),
             expired: self.expired,
             permits: Arc::new(Semaphore::new(MAX_TRANSFERS)),
         };

@@ -20,7 +20,7 @@ use super::{
     shared::Shared,
 };
 use crate::{
-    identity::Role,
+    identity::{Principal, Role},
     limits::{HELLO_TIMEOUT, TRANSFER_PERMIT_TIMEOUT},
 };
 
@@ -83,6 +83,8 @@ pub(super) struct Receiving {
     pub(super) shared: Arc<Shared>,
     pub(super) peer: PeerIdentity,
     pub(super) role: Role,
+    /// Sender, unless it is a member.
+    pub(super) sender: Option<Arc<Principal>>,
     pub(super) expired: bool,
     /// Permits for concurrent transfers.
     pub(super) permits: Arc<Semaphore>,
@@ -94,6 +96,7 @@ impl Receiving {
         let permit = Arc::clone(&self.permits).acquire_owned();
         let mut check = TransferCheck {
             role: self.role,
+            sender: self.sender.clone(),
             expired: self.expired,
             closing: self.shared.is_closing(),
             over_limit: false,
