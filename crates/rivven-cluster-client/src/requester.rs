@@ -218,21 +218,12 @@ impl Requester {
     where
         F: Future<Output = Result<T, CallError>>,
     {
-        let result = self.retry_with_last_error(retry, attempt).await;
-        result.map_err(|last| retry.error(last))
+        let result = self.repeat(retry, attempt).await;
+        result.map_err(|last| retry.end(last))
     }
 
-    /// Like [`Self::retry`], for the services of this project, whose errors have both the last cause and
-    /// [`Retry::outcome`].
-    ///
-    /// # Errors
-    /// The error of the last attempt, whose outcome says nothing about the earlier ones.
-    #[doc(hidden)]
-    pub async fn retry_with_last_error<T, F>(
-        &self,
-        retry: &mut Retry,
-        mut attempt: impl FnMut() -> F,
-    ) -> Result<T, CallError>
+    /// Runs the attempts of [`Self::retry`], and returns the result of the last one.
+    async fn repeat<T, F>(&self, retry: &mut Retry, mut attempt: impl FnMut() -> F) -> Result<T, CallError>
     where
         F: Future<Output = Result<T, CallError>>,
     {
@@ -353,5 +344,25 @@ impl Requester {
             Side::Node(node) => (node.transport)(),
             Side::Client(client) => Some(client.transport().clone()),
         }
+    }
+}
+
+impl Client {
+    /// Like [`Self::call_leader`], but waits only `grace` for the answer of a leader that has been replaced. A short
+    /// one suits a request that you can repeat after an unknown outcome.
+    ///
+    /// # Errors
+    /// As [`Self::call_leader`].
+    pub async fn call_leader_with_grace<M: Method>(
+        &self,
+        topic: &str,
+        partition: u32,
+        request: &M::Request,
+        ctx: CallCtx,
+        grace: Duration,
+    ) -> Result<M::Response, CallError> {
+        Requester::from(self)
+            .call_leader_with_grace::<M>(topic, partition, request, ctx, grace)
+            .await
     }
 }

@@ -54,6 +54,7 @@ pub struct Retry {
     /// Whether an attempt that certainly had no effect is repeated.
     repeats_not_done: bool,
     attempts: FailedAttempts,
+    last_error: Option<CallError>,
 }
 
 impl Retry {
@@ -68,6 +69,7 @@ impl Retry {
             stops_at_lost_nodes: true,
             repeats_not_done: true,
             attempts: FailedAttempts::new(),
+            last_error: None,
         }
     }
 
@@ -131,8 +133,16 @@ impl Retry {
         self.attempts.outcome()
     }
 
-    /// Error of the whole call, whose last attempt has failed with `last`.
-    pub(crate) fn error(&self, last: CallError) -> CallError {
+    /// Error of the last attempt, once [`Requester::retry`](crate::Requester::retry) has given up. Its outcome says nothing
+    /// about the earlier attempts.
+    #[must_use]
+    pub const fn last_error(&self) -> Option<&CallError> {
+        self.last_error.as_ref()
+    }
+
+    /// Ends the call, whose last attempt has failed with `last`. Returns the error of the whole call.
+    pub(crate) fn end(&mut self, last: CallError) -> CallError {
+        self.last_error = Some(last.clone());
         self.attempts.error(last)
     }
 

@@ -23,7 +23,7 @@ use rivven_cluster_client::{Kv, OwnerMethod};
 use rivven_cluster_runtime::StartError;
 use rivven_partition::{MAX_PARTITIONS_PER_TOPIC, TopicName};
 use rivven_transport::{Rejection, Router};
-use rivven_transport_rpc::internal::RouterParts as _;
+use rivven_transport_rpc::internal::Dispatch as _;
 use rivven_types::internal::lock;
 
 use self::ownership::Owner;

@@ -8,10 +8,10 @@ pub use crate::{
     },
     identity::access::InCertificate,
     limits::{IDLE_TIMEOUT, MAX_IN_FLIGHT, MAX_WAITING, keyed::KeyedLimits, pause::PauseLimit},
-    method::{CalledPartition, max_frame},
+    method::max_frame,
     metrics::{CallMetrics, CallSide, MAX_LABELLED_PEERS, OpenMetrics, SealMetrics, events::Dialler},
     network::{TransportParts, tls::AcceptTls},
-    router::{Dispatch, RouterParts},
+    router::Dispatch,
     stream::{
         frame::Frame,
         pipe::{ChunkWriter, transfer_pipe},

@@ -26,7 +26,7 @@ pub use limits::{
     flow::{FlowControl, FlowPermit},
 };
 pub use memory::{LinkProfile, MemoryNetwork, MemoryNetworkError, MemorySocket, MemoryStats};
-pub use method::{Class, Method, MethodSpec, decode, max_body, rejection::Rejection};
+pub use method::{CalledPartition, Class, Method, MethodSpec, decode, max_body, rejection::Rejection};
 pub use metrics::METRICS;
 pub use network::{
     AddressAnswer, MAX_PRESENTED, Network, PeerStatus, Transport,

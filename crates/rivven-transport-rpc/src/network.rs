@@ -302,15 +302,10 @@ impl Transport {
         request: &M::Request,
         ctx: CallCtx,
     ) -> impl Future<Output = Result<M::Response, CallError>> {
-        self.call_leader_of::<M>(to, None, request, ctx)
+        self.call_typed::<M>(to, None, request, ctx)
     }
 
-    /// Like [`Self::call`]. With a `partition`, the node refuses the call of a program unless it leads that partition.
-    ///
-    /// # Errors
-    /// As [`Self::call`].
-    #[doc(hidden)]
-    pub async fn call_leader_of<M: Method>(
+    async fn call_typed<M: Method>(
         &self,
         to: NodeId,
         partition: Option<CalledPartition>,
@@ -517,6 +512,15 @@ impl Transport {
 
 /// Parts of a [`Transport`] that only the crates of this workspace use.
 pub trait TransportParts {
+    /// Like [`Transport::call`]. With a `partition`, the node refuses the call of a program unless it leads that partition.
+    fn call_leader_of<M: Method>(
+        &self,
+        to: NodeId,
+        partition: Option<CalledPartition>,
+        request: &M::Request,
+        ctx: CallCtx,
+    ) -> impl Future<Output = Result<M::Response, CallError>> + Send;
+
     /// Common times for the periodic checks of the node that uses this transport.
     fn ticks(&self) -> Ticks;
 
@@ -539,6 +543,16 @@ pub trait TransportParts {
 }
 
 impl TransportParts for Transport {
+    fn call_leader_of<M: Method>(
+        &self,
+        to: NodeId,
+        partition: Option<CalledPartition>,
+        request: &M::Request,
+        ctx: CallCtx,
+    ) -> impl Future<Output = Result<M::Response, CallError>> + Send {
+        self.call_typed::<M>(to, partition, request, ctx)
+    }
+
     fn ticks(&self) -> Ticks {
         self.ticks
     }

@@ -388,8 +388,8 @@ fn cost_for_clients(spec: &mut MethodSpec, declared: Option<Cost>) -> Option<Cos
     None
 }
 
-/// Parts of a [`Router`] that only the crates of this workspace use.
-pub trait RouterParts {
+/// Side of a [`Router`] that networks and the guards of a node use: it checks what arrives, and runs the handlers.
+pub trait Dispatch {
     /// Like [`Router::register`], for the handler of a program behind a guard of the library. The outer error is the guard's:
     /// it tells the caller that the handler has not begun, unless it is `maybe-executed`.
     fn register_guarded<M, F, Fut>(&self, handler: F)
@@ -404,28 +404,7 @@ pub trait RouterParts {
         &self,
         check: impl Fn(CalledPartition) -> Result<(), Rejection> + Send + Sync + 'static,
     );
-}
 
-impl RouterParts for Router {
-    fn register_guarded<M, F, Fut>(&self, handler: F)
-    where
-        M: Method,
-        F: Fn(M::Request) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = Guarded<M::Response>> + Send + 'static,
-    {
-        self.insert_handler::<M, _, _>(move |_caller, _rights, request| handler(request));
-    }
-
-    fn check_leadership(
-        &self,
-        check: impl Fn(CalledPartition) -> Result<(), Rejection> + Send + Sync + 'static,
-    ) {
-        let _ = self.leader_check.set(Box::new(check));
-    }
-}
-
-/// Side of a [`Router`] that a network uses: it checks what arrives, and runs the handlers.
-pub trait Dispatch {
     /// Metrics of the calls that are served.
     fn metrics(&self) -> &CallMetrics;
 
@@ -503,6 +482,22 @@ pub trait Dispatch {
 }
 
 impl Dispatch for Router {
+    fn register_guarded<M, F, Fut>(&self, handler: F)
+    where
+        M: Method,
+        F: Fn(M::Request) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Guarded<M::Response>> + Send + 'static,
+    {
+        self.insert_handler::<M, _, _>(move |_caller, _rights, request| handler(request));
+    }
+
+    fn check_leadership(
+        &self,
+        check: impl Fn(CalledPartition) -> Result<(), Rejection> + Send + Sync + 'static,
+    ) {
+        let _ = self.leader_check.set(Box::new(check));
+    }
+
     fn metrics(&self) -> &CallMetrics {
         &self.served
     }

@@ -23,7 +23,7 @@ pub(super) async fn call_any<M: Method>(
         let is_final = error.outcome() == Outcome::NotDone && !is_refused_for_load(&error);
         match retry.pause_after(&error).filter(|_| !is_final) {
             Some(pause) => sleep(pause).await,
-            None => return Err(retry.error(error)),
+            None => return Err(retry.end(error)),
         }
     }
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use rivven_partition::TopicId;
 use rivven_transport::{CallCtx, CallError, Method, Outcome, PeerStatus, Rejection};
-use rivven_transport_rpc::internal::CalledPartition;
+use rivven_transport_rpc::{CalledPartition, internal::TransportParts as _};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Client, LeaderWatch};
-use crate::{LeaderError, PartitionLeader, Requester, Retry, retry::is_temporary_for};
+use crate::{LeaderError, PartitionLeader, Retry, retry::is_temporary_for};
 
 /// Time for which the answer of a replaced leader is still awaited.
 pub(crate) const REPLACED_GRACE: Duration = Duration::from_secs(1);
@@ -52,24 +52,6 @@ impl Client {
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
         self.call_leader_with_grace::<M>(topic, partition, request, ctx, REPLACED_GRACE)
-            .await
-    }
-
-    /// Like [`Self::call_leader`], but waits only `grace` for the answer of a leader that has been replaced. A short
-    /// one suits a request that you can repeat after an unknown outcome.
-    ///
-    /// # Errors
-    /// As [`Self::call_leader`].
-    pub async fn call_leader_with_grace<M: Method>(
-        &self,
-        topic: &str,
-        partition: u32,
-        request: &M::Request,
-        ctx: CallCtx,
-        grace: Duration,
-    ) -> Result<M::Response, CallError> {
-        Requester::from(self)
-            .call_leader_with_grace::<M>(topic, partition, request, ctx, grace)
             .await
     }
 
