@@ -5,14 +5,14 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, Mutex, Weak,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
 use rivven_partition::{LeaderEpoch, MAX_CHANGES_PER_COMMAND, PartitionMap, ReplicaCommand, Start};
 
-use super::{FailureCause, lead::Leadership, replica::PartitionKey};
+use super::{FailureCause, replica::PartitionKey};
 
 /// Maximum length of the reason of a failure, in characters; the rest is cut off.
 const MAX_REASON_CHARS: usize = 256;
@@ -22,8 +22,8 @@ const MAX_REASON_CHARS: usize = 256;
 pub(super) struct Flags {
     /// Highest epoch that this process released.
     pub(super) released_epoch: AtomicU64,
-    /// Leadership that the program has opened last.
-    pub(super) opened: Mutex<Option<(LeaderEpoch, Weak<Leadership>)>>,
+    /// Epoch of the leadership that the program has opened last, and the generation that granted it.
+    pub(super) opened: Mutex<Option<(LeaderEpoch, u64)>>,
     /// Never reset: the duties after a repair get new flags.
     failed: AtomicBool,
 }
@@ -183,6 +183,7 @@ impl Conditions {
         if let Some(flags) = self.flags.get_mut(&key) {
             *flags = Arc::new(Flags {
                 released_epoch: flags.released_epoch.load(Ordering::Acquire).into(),
+                opened: Mutex::default(),
                 failed: AtomicBool::new(false),
             });
         }

@@ -130,7 +130,7 @@ impl Lead {
     /// Marks the partition as open.
     pub(crate) fn open(&self) {
         if !self.0.open.swap(true, Ordering::AcqRel) {
-            *lock(&self.0.flags.opened) = Some((self.0.epoch, Arc::downgrade(&self.0)));
+            *lock(&self.0.flags.opened) = Some((self.0.epoch, self.0.since));
         }
         drop(self.0.assignments.lease.renew_soon(self.0.since));
     }

@@ -8,10 +8,10 @@ use std::sync::{Arc, atomic::Ordering};
 use rivven_cluster_client::Lapsed;
 use rivven_partition::{LeaderEpoch, PartitionState, TopicId};
 use rivven_transport::Router;
-use rivven_transport_rpc::internal::RouterParts as _;
+use rivven_transport_rpc::internal::Dispatch as _;
 use rivven_types::internal::lock;
 
-use super::{DutySource, Lead, PartitionKey};
+use super::{DutySource, PartitionKey};
 
 impl DutySource {
     /// Makes `router` check the leadership for each call that names a partition.
@@ -35,13 +35,20 @@ impl DutySource {
         if !self.takes_duties.load(Ordering::Acquire) {
             return Ok(());
         }
-        let flags = self.assignments().flags(key);
-        let opened = lock(&flags.opened).clone();
-        let (_, lead) = opened
-            .filter(|(opened, _)| *opened == epoch)
-            .ok_or(Lapsed::NotOpen)?;
-        // Nor has one that has dropped it.
-        lead.upgrade().map_or(Ok(()), |lead| Lead(lead).check().map(drop))
+        let assignments = self.assignments();
+        let flags = assignments.flags(key);
+        let opened = lock(&flags.opened).filter(|(opened, _)| *opened == epoch);
+        if flags.released_epoch.load(Ordering::Acquire) >= epoch.0 {
+            return Err(Lapsed::Released);
+        }
+        if assignments.lease.has_ended() {
+            return Err(Lapsed::Stopped);
+        }
+        if flags.has_failed() {
+            return Err(Lapsed::Failed);
+        }
+        let claim = opened.ok_or(Lapsed::NotOpen)?;
+        assignments.lease.check(key, assignments.me, claim).map(drop)
     }
 
     /// Epoch in which this node leads a partition. `None` for a shard, whose owner has a check of its own.

@@ -132,7 +132,8 @@ impl Link {
                 Err(error) => Err(error),
             })
         };
-        let result = self.requester.retry_with_last_error(&mut retry, attempt).await;
+        let result = self.requester.retry(&mut retry, attempt).await;
+        let result = result.map_err(|error| retry.last_error().cloned().unwrap_or(error));
         let result = result.unwrap_or_else(|error| Err(self.explain(error)));
         result.map_err(|error| Failed {
             error,

@@ -186,7 +186,8 @@ impl Route {
             }
             Err(cause)
         };
-        let result = self.requester.retry_with_last_error(&mut retry, attempt).await;
+        let result = self.requester.retry(&mut retry, attempt).await;
+        let result = result.map_err(|error| retry.last_error().cloned().unwrap_or(error));
         let explain = |cause| lock(&answered).take().unwrap_or_else(|| self.explain(&cause));
         let may_have_acted = retry.outcome() == Outcome::Unknown;
         match result.map_err(explain).flatten() {

@@ -4,7 +4,7 @@
 mod tests;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use rivven_transport_rpc::{TraceContext, internal::CalledPartition};
+use rivven_transport_rpc::{CalledPartition, TraceContext};
 
 /// Size of the common header in bytes: length, kind, flags, method, call number.
 pub(super) const PREFIX_LEN: usize = 4 + 1 + 1 + 2 + 8;

@@ -13,9 +13,9 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use quinn::{VarInt, WriteError};
 use rivven_transport_rpc::{
-    Caller, Class, MAX_CALL_TIME, PeerIdentity, Rejection, TaskGroup, TraceContext,
+    CalledPartition, Caller, Class, MAX_CALL_TIME, PeerIdentity, Rejection, TaskGroup, TraceContext,
     admission::MemoryPermit,
-    internal::{CalledPartition, Dispatch as _, failures, max_frame},
+    internal::{Dispatch as _, failures, max_frame},
 };
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
