@@ -94,6 +94,7 @@ tests:
     input_series:
       - { series: 'rivven_cluster_info{job="pods", instance="a1", cluster_id="sick"}', values: 1x1600 }
       - { series: 'rivven_cluster_info{job="pods", instance="a2", cluster_id="sick"}', values: 1 1 stale }
+      - { series: 'up{job="pods", instance="a1"}', values: 1x1600 }
       - { series: 'up{job="pods", instance="a2"}', values: 1 1 0x1600 }
       - { series: 'up{job="pods", instance="web"}', values: 0x1600 }
     promql_expr_test:
@@ -111,6 +112,26 @@ tests:
         expr: group by (alertname, cluster_id, instance) (ALERTS{alertstate="firing"})
         exp_samples:
           - { labels: '{alertname="RivvenNodeDown", instance="a1"}', value: 1 }
+          - { labels: '{alertname="RivvenClusterDown"}', value: 1 }
+
+  - name: all nodes of one cluster stop answering, beside a cluster that gets a further node
+    interval: 1m
+    input_series:
+      - { series: 'rivven_cluster_info{job="pods", instance="a1", cluster_id="sick"}', values: 1x4 stale }
+      - { series: 'rivven_cluster_info{job="pods", instance="a2", cluster_id="sick"}', values: 1x14 stale }
+      - { series: 'rivven_cluster_info{job="pods", instance="b1", cluster_id="well"}', values: 1x1600 }
+      - { series: 'up{job="pods", instance="a1"}', values: 1x4 0x1600 }
+      - { series: 'up{job="pods", instance="a2"}', values: 1x14 0x1600 }
+      - { series: 'up{job="pods", instance="b1"}', values: 1x1600 }
+      - { series: 'up{job="pods", instance="b2", app_kubernetes_io_name="rivven"}', values: 0x1600 }
+    promql_expr_test:
+      - eval_time: 14m
+        expr: group by (alertname, cluster_id) (ALERTS{alertstate="firing", severity="critical"})
+        exp_samples: []
+      - eval_time: 26h
+        expr: group by (alertname, cluster_id) (ALERTS{alertstate="firing", severity="critical"})
+        exp_samples:
+          - { labels: '{alertname="RivvenClusterDown", cluster_id="sick"}', value: 1 }
 
   - name: one cluster vanishes, and then the other
     interval: 1m

@@ -33,6 +33,20 @@ groups:
             No other alert can fire for it. Check that its nodes exist, and that Prometheus discovers them. If you have
             removed the cluster, silence this alert for a day.
 
+      # The rules below need the series of a node that answers. A target that has never answered has no cluster id, and
+      # counts only if no node of its job and namespace answers.
+      - alert: RivvenClusterDown
+        expr: >-
+          max by (job, namespace, cluster_id) (up * on (job, instance) group_left (cluster_id) rivven:node{cluster_id!=""}) == 0
+          or on (job, namespace) max by (job, namespace) (up and on (job, instance) rivven:node) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: No node of the cluster {{ or $labels.namespace $labels.job }} answers
+          description: >-
+            Start the nodes, and read their logs. If they run, repair the network between them and Prometheus.
+
       - alert: RivvenNoQuorum
         expr: >-
           min by (job, namespace, cluster_id) (
