@@ -10,8 +10,10 @@ mod entry;
 pub(super) mod problem;
 pub(super) mod problems;
 
+pub use rivven_types::internal::shell_quoted;
+
 pub(crate) use self::entry::Impairs;
-pub use self::{action::shell_quoted, entries::ProblemKind, entry::HealthState};
+pub use self::{entries::ProblemKind, entry::HealthState};
 use crate::{Action, ActionKind, Problem};
 
 pub use self::entry::Command;

@@ -18,6 +18,7 @@ mod mutex;
 mod planted;
 mod random;
 mod scope;
+mod shell;
 mod text;
 
 pub use addr::{ParsePeerAddrError, PeerAddr};
@@ -33,6 +34,7 @@ pub mod internal {
         backoff::Backoff,
         planted::is_planted,
         random::SplitMix64,
+        shell::{ShellCommand, shell_option, shell_quoted},
         text::{rounded_size, span},
     };
     #[cfg(feature = "std")]

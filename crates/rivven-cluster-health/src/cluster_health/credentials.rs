@@ -8,7 +8,7 @@ use rivven_transport::{
     identity::{CertificateRecord, Subject},
     internal::AuthorityRecord,
 };
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::shell_option};
 
 use super::{
     HealthFinding,
@@ -212,16 +212,12 @@ fn expiring_users(users: &[&CertificateRecord], state: HealthState, now_s: u64) 
             + "`rivven-node cert list` shows all. ";
     }
     let subject = first.holder.subject();
-    let (issue, revoke) = match &subject {
-        Subject::Operator(name) => (
-            format!("rivven-node cert issue --ca DIR --operator {name}"),
-            format!("rivven-node cert revoke --operator {name}"),
-        ),
-        client => (
-            format!("rivven-node cert issue --ca DIR --client {}", client.id()),
-            format!("rivven-node cert revoke --client {}", client.id()),
-        ),
+    let holder = match &subject {
+        Subject::Operator(name) => shell_option("--operator", name),
+        client => shell_option("--client", client.id()),
     };
+    let issue = format!("rivven-node cert issue --ca DIR {holder}");
+    let revoke = format!("rivven-node cert revoke {holder}");
     let finding = HealthFinding::of(ProblemKind::ClientCertificateExpiring, &[])
         .title(title)
         .message(format!(

@@ -153,8 +153,12 @@ impl Survey {
             ("{backup_dir}", path(|paths| &paths.backup_dir), "DIR"),
             ("{ca_key}", path(|paths| &paths.ca_key), "FILE"),
         ] {
-            let path = shell_quoted(path.map_or(unknown, String::as_str));
-            finding.command = finding.command.replace(name, &path);
+            // A command has one kind of placeholder. A further pass could find another in the path itself.
+            if finding.command.contains(name) {
+                let path = shell_quoted(path.map_or(unknown, String::as_str));
+                finding.command = finding.command.replace(name, &path);
+                break;
+            }
         }
         finding
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_cluster_runtime::{HealthState, ProblemKind, shell_quoted};
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::ShellCommand};
 
 use super::measure::Measurements;
 use crate::{
@@ -372,7 +372,7 @@ impl Measured<'_> {
                 faults.push(
                     fault("name-resolution", HealthState::Degraded, &[*node], title)
                         .message("The node finds no peer there after a restart. Correct the name or the name server.")
-                        .command(format!("getent hosts {host}"))
+                        .command(ShellCommand::new("getent hosts").operand(host).to_string())
                         .run_on(format!("node {node}")),
                 );
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::ShellCommand};
 use serde::{Deserialize, Serialize};
 
 /// One step of a remedy, for programs that operate a cluster. The message of the finding or error describes the same
@@ -161,25 +161,24 @@ impl Action {
         use ActionKind as Kind;
 
         let node = self.node.map_or_else(|| "ID".to_owned(), |node| node.to_string());
-        let path = shell_quoted(self.path.as_deref().unwrap_or("DIR"));
-        let topic = self.topic.as_deref().map(shell_quoted);
-        let arguments = match self.kind {
-            Kind::ResetDataDir => format!("reset --data-dir {path}"),
-            Kind::ReplayRecords if topic.is_some() => format!("store replay {path}"),
-            Kind::ReplayRecords => format!("store replay {path} --topic NAME"),
-            Kind::AddMember => format!("member add {node}"),
-            Kind::ReplaceMember if self.is_last_resort => format!("member replace {node} --force WHY"),
-            Kind::ReplaceMember => format!("member replace {node}"),
-            Kind::RemoveMember => format!("member remove {node} --force WHY"),
-            Kind::ElectLeaders => {
-                let topics = topic.as_deref().unwrap_or("--all");
-                let loss = if self.is_last_resort { " --accept-loss" } else { "" };
-                format!("topic elect {topics}{loss} --reason WHY")
+        let path = self.path.as_deref().unwrap_or("DIR");
+        let topic = self.topic.as_deref();
+        let program = ShellCommand::new("rivven-node");
+        let command = match self.kind {
+            Kind::ResetDataDir => program.words("reset").option("--data-dir", path),
+            Kind::ReplayRecords if topic.is_some() => program.words("store replay").operand(path),
+            Kind::ReplayRecords => program.words("store replay").operand(path).words("--topic NAME"),
+            Kind::AddMember => program.words("member add").operand(node),
+            Kind::ReplaceMember if self.is_last_resort => {
+                program.words("member replace").operand(node).words("--force WHY")
             }
-            Kind::ChangeTopic => format!("topic change {}{}", topic?, self.change_arguments()),
-            Kind::Rebalance => "rebalance start".to_owned(),
-            Kind::SaveBackup => "snapshot save FILE".to_owned(),
-            Kind::Recover => format!("recover --plan --data-dir {path}"),
+            Kind::ReplaceMember => program.words("member replace").operand(node),
+            Kind::RemoveMember => program.words("member remove").operand(node).words("--force WHY"),
+            Kind::ElectLeaders => self.election(program.words("topic elect")),
+            Kind::ChangeTopic => self.change(program.words("topic change").operand(topic?)),
+            Kind::Rebalance => program.words("rebalance start"),
+            Kind::SaveBackup => program.words("snapshot save FILE"),
+            Kind::Recover => program.words("recover --plan").option("--data-dir", path),
             Kind::Start
             | Kind::Restart
             | Kind::KeepRunning
@@ -196,7 +195,7 @@ impl Action {
             | Kind::RaiseFileLimit
             | Kind::Other => return None,
         };
-        Some(format!("{PROGRAM} {arguments}"))
+        Some(command.to_string())
     }
 
     /// Total bytes of the action's strings.
@@ -206,27 +205,25 @@ impl Action {
         texts.map(|text| text.len() + 1).sum()
     }
 
-    fn change_arguments(&self) -> String {
-        let mut arguments = String::new();
+    fn election(&self, command: ShellCommand) -> ShellCommand {
+        let mut command = match &self.topic {
+            Some(topic) => command.operand(topic),
+            None => command.words("--all"),
+        };
+        if self.is_last_resort {
+            command = command.words("--accept-loss");
+        }
+        command.words("--reason WHY")
+    }
+
+    fn change(&self, mut command: ShellCommand) -> ShellCommand {
         if let Some(count) = self.replication_factor {
-            arguments += &format!(" --replication-factor {count}");
+            command = command.option("--replication-factor", count);
         }
         for (name, value) in &self.settings {
-            arguments += &format!(" --set {}={}", shell_quoted(name), shell_quoted(value));
+            command = command.option("--set", format_args!("{name}={value}"));
         }
-        arguments
-    }
-}
-
-const PROGRAM: &str = "rivven-node";
-
-/// Quotes `text` as one word for a shell.
-pub fn shell_quoted(text: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "/._-+:,@%".contains(c);
-    if text.chars().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
+        command
     }
 }
 
@@ -238,6 +235,22 @@ mod tests {
     fn a_kind_of_a_later_release_is_read_as_other() {
         let action: Action = serde_json::from_str(r#"{"kind":"repaint","node":2,"colour":"red"}"#).unwrap();
         assert_eq!(action, Action::new(ActionKind::Other).on(2));
+    }
+
+    #[test]
+    fn a_topic_is_never_taken_for_a_flag() {
+        let elect = Action::new(ActionKind::ElectLeaders)
+            .of_topic("--all")
+            .as_last_resort();
+        let command = "rivven-node topic elect --accept-loss --reason WHY -- --all";
+        assert_eq!(elect.command().unwrap(), command);
+        let change = Action::new(ActionKind::ChangeTopic)
+            .of_topic("--all")
+            .setting("a", "b c");
+        assert_eq!(
+            change.command().unwrap(),
+            "rivven-node topic change --set 'a=b c' -- --all"
+        );
     }
 
     #[test]

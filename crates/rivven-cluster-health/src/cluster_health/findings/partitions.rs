@@ -2,9 +2,9 @@
 
 use std::cmp::Reverse;
 
-use rivven_cluster_runtime::{Action, ActionKind, BackupKind, BackupNote, ProblemKind, shell_quoted};
+use rivven_cluster_runtime::{Action, ActionKind, BackupKind, BackupNote, ProblemKind};
 use rivven_transport::identity::date_text;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::ShellCommand};
 
 use crate::cluster_health::{
     HealthFinding,
@@ -32,8 +32,8 @@ fn unserved_shards(survey: &Survey) -> Option<HealthFinding> {
     let finding = HealthFinding::of(ProblemKind::ShardsNotServed, &[])
         .title(format!("no node serves the shards {name}"))
         .message(format!(
-            "Their calls fail. Deploy a program that serves them. If they are no longer needed, run `rivven-node topic \
-             delete {name}`."
+            "Their calls fail. Deploy a program that serves them. If they are no longer needed, run `{}`.",
+            ShellCommand::new("rivven-node topic delete").operand(name)
         ));
     Some(finding.command("rivven-node status --watch"))
 }
@@ -99,7 +99,10 @@ fn after_restore(survey: &Survey, finding: HealthFinding, first: &ReplicaReport)
         .next()
         .is_some_and(|first| first.bytes == 0 && stores.all(|store| store.bytes == 0));
     let command = match saved_records(survey).as_slice() {
-        [note] if are_empty => format!("rivven-node backup restore {} --plan", shell_quoted(&note.place)),
+        [note] if are_empty => ShellCommand::new("rivven-node backup restore")
+            .operand(&note.place)
+            .words("--plan")
+            .to_string(),
         [_, _, ..] if are_empty => "rivven-node backup restore DIR --plan".to_owned(),
         _ => "rivven-node topic elect --all --plan".to_owned(),
     };
@@ -243,7 +246,10 @@ fn without_storage(survey: &Survey, finding: HealthFinding, partition: &ReplicaR
         actions.extend(nodes.iter().map(|node| Action::new(kind).on(*node)));
     }
     actions.push(accept_loss);
-    let plan = format!("rivven-node topic elect {} --accept-loss --plan", partition.topic);
+    let plan = ShellCommand::new("rivven-node topic elect")
+        .operand(&partition.topic)
+        .words("--accept-loss --plan")
+        .to_string();
     finding.message(message).command(plan).actions(actions)
 }
 
@@ -266,8 +272,10 @@ fn do_without(partition: &ReplicaReport, holders: &[NodeId], loses: &str) -> (St
         }
         _ => {
             let remedy = format!(
-                "elect another replica, which {loses} data: `rivven-node topic elect {} --node ID --reason WHY`.",
-                partition.topic
+                "elect another replica, which {loses} data: `{}`.",
+                ShellCommand::new("rivven-node topic elect")
+                    .operand(&partition.topic)
+                    .words("--node ID --reason WHY")
             );
             (remedy, accept_loss(partition))
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rivven_cluster_runtime::ProblemKind;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::ShellCommand};
 
 use crate::cluster_health::{
     HealthFinding,
@@ -78,6 +78,11 @@ fn newer_level(survey: &Survey) -> Option<HealthFinding> {
         HealthFinding::of(ProblemKind::FeatureLevelAvailable, &[])
             .title(title)
             .message("Finalise it once you do not want to return to the earlier release.")
-            .command(format!("rivven-node feature finalize {name} {common}")),
+            .command(
+                ShellCommand::new("rivven-node feature finalize")
+                    .operand(name)
+                    .operand(common)
+                    .to_string(),
+            ),
     )
 }
