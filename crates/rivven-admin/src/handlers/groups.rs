@@ -14,6 +14,7 @@ use hyper::StatusCode;
 use rivven_cluster::{PartitionMap, TopicId, identity::Rights};
 use rivven_group::{Group, GroupError, GroupInfo, Groups, MemberInfo, PartitionId};
 use rivven_log::{LogClient, LogError, PartitionLog};
+use rivven_types::internal::ShellCommand;
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
@@ -439,7 +440,10 @@ pub(crate) fn evict(params: &mut Params<'_>) -> Prepared<EvictedBody> {
             Err(error @ GroupError::UnknownMember) => Err(ApiError::not_found(
                 error.code(),
                 format!("group {name} has no member {member}"),
-                format!("`rivven-node group describe {name}` shows which there are"),
+                format!(
+                    "`{}` shows which there are",
+                    ShellCommand::new("rivven-node group describe").operand(&name)
+                ),
             )),
             Err(ref error @ GroupError::NoCoordinator { ref cause }) => Err(ApiError::new(
                 StatusCode::GATEWAY_TIMEOUT,

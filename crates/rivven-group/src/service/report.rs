@@ -15,7 +15,7 @@ use rivven_cluster::{
     Consistency, GroupStatus, PartitionManager, ProblemKind, TopicId,
     services::{self, ServiceBudget, ServiceFinding, ServiceReport},
 };
-use rivven_types::internal::lock;
+use rivven_types::internal::{ShellCommand, lock};
 use tokio::time::{Instant, sleep};
 
 use self::rows::{Row, Rows};
@@ -119,7 +119,8 @@ pub(super) async fn run(service: Arc<Service>, partitions: PartitionManager) {
             let topic = partitions.assignments().topic_of(*topic)?.name.to_string();
             Some(format!(
                 "group {group} has members, but its offset of {topic}/{partition} is not at the end, and has not moved \
-                 for five minutes; `rivven-node group describe {group}` names the owner"
+                 for five minutes; `{}` names the owner",
+ ShellCommand::new("rivven-node group describe").operand(group)
             ))
         });
         let stalled = untaken_claims(&service).or(stalled);

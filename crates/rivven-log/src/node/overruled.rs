@@ -11,7 +11,7 @@ use rivven_cluster::{
     advice::{Action, ActionKind},
     transport::{CallCtx, Router},
 };
-use rivven_types::internal::lock;
+use rivven_types::internal::{ShellCommand, lock};
 use tokio::time::Instant;
 
 use super::{
@@ -161,8 +161,11 @@ impl Node {
         };
         let dir = dir.display();
         let name = format!("{}-{partition}", topic.0);
+        let salvage = ShellCommand::new("rivven-node store salvage")
+            .operand(&dir)
+            .operand(&name);
         let remedy = format!(
-            "is damaged; stop the node, and run `rivven-node store salvage {dir} {name}`, or remove {dir}/{name} to give \
+            "is damaged; stop the node, and run `{salvage}`, or remove {dir}/{name} to give \
              them up"
         );
         let remedy = Advice::new(
@@ -331,7 +334,8 @@ impl Node {
             let command = replay.command().unwrap_or_default();
             let message = format!(
                 "the leader lacked {first}, which may have been acknowledged (files in that directory: {count}, with \
-                 {bytes} bytes). Append them again with `{command}`, or drop them with `rm {path}`"
+                 {bytes} bytes). Append them again with `{command}`, or drop them with `{}`",
+ removal("rm", first.path())
             );
             Advice::new(message, [replay])
         });
@@ -361,13 +365,14 @@ impl Node {
             rivven_cluster::disk::is_dir(&path).then_some((path, summary.start, summary.last.offset - 1))
         });
         let (path, first, last) = unknown.next()?;
+        let remove = removal("rm -r", &path);
         let path = path.display();
         let count = unknown.count() + 1;
         let replay = Action::new(ActionKind::ReplayRecords).at(path.to_string());
         let command = replay.command().unwrap_or_default();
         let message = format!(
             "it has offsets {first} to {last} of a partition that the cluster lacks, as after the restore of an older backup \
-             (such replicas: {count}). Create the topic, and append them with `{command}`, or drop them with `rm -r {path}`"
+             (such replicas: {count}). Create the topic, and append them with `{command}`, or drop them with `{remove}`"
         );
         Some(Advice::new(message, [replay]))
     }
@@ -416,5 +421,23 @@ fn intact_from(storage: &Storage, mut offset: u64) -> io::Result<Vec<crate::Batc
             }
             read => return read,
         }
+    }
+}
+
+/// Command that removes `path`, in whichever directory it is run.
+fn removal(program: &'static str, path: &std::path::Path) -> ShellCommand {
+    let whole = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    ShellCommand::new(program).operand(whole.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suggested_removal_names_one_whole_path() {
+        let command = removal("rm -r", "app data/0-0".as_ref()).to_string();
+        let whole = std::env::current_dir().unwrap().join("app data/0-0");
+        assert_eq!(command, format!("rm -r '{}'", whole.display()));
     }
 }

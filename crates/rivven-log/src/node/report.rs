@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_cluster::{ProblemKind, StoreStatus, TopicStatus, disk::Space};
-use rivven_types::internal::lock;
+use rivven_types::internal::{ShellCommand, lock};
 use tokio::time::Instant;
 
 use super::{
@@ -196,6 +196,9 @@ impl Sums {
 fn describe_ignored(topic: &str, SettingNames { current, old }: SettingNames) -> String {
     format!(
         "`{old}` is no whole number, so topic {topic} keeps all records; to delete old ones, or to confirm that \
-         with `unlimited`: `rivven-node topic change {topic} --set {current}=LIMIT`"
+         with `unlimited`: `{}`",
+        ShellCommand::new("rivven-node topic change")
+            .operand(topic)
+            .option("--set", format_args!("{current}=LIMIT"))
     )
 }

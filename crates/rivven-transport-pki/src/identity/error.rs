@@ -3,7 +3,10 @@
 use std::{borrow::Cow, io, path::PathBuf};
 
 use rivven_transport_rpc::identity::date_text;
-use rivven_types::NodeId;
+use rivven_types::{
+    NodeId,
+    internal::{ShellCommand, shell_quoted},
+};
 
 use crate::clock::WallClock;
 
@@ -34,8 +37,8 @@ pub enum IdentityError {
     /// The private key is readable by everybody, or by a group that neither this process nor the file's owner
     /// belongs to. Restrict its mode.
     #[error(
-        "the private key {0} can be read by others; run `chmod 600 {0}`, or mount it with `defaultMode: 0440` if \
-         it is a secret of Kubernetes", path.display()
+        "the private key {0} can be read by others; run `{1}`, or mount it with `defaultMode: 0440` if \
+         it is a secret of Kubernetes", path.display(), ShellCommand::new("chmod 600").operand(path.display())
     )]
     KeyExposed {
         /// Path of the key file.
@@ -44,7 +47,7 @@ pub enum IdentityError {
     /// The private key is encrypted, and a node cannot ask for its password. Store it decrypted.
     #[error(
         "the private key {0} is encrypted, and a node cannot ask for its password; decrypt it with \
-         `openssl pkey -in {0} -out {0}.new && mv {0}.new {0}`", path.display()
+         `openssl pkey {1}`", path.display(), in_place(path)
     )]
     KeyEncrypted {
         /// Path of the key file.
@@ -66,8 +69,8 @@ pub enum IdentityError {
     },
     /// The file is in a binary format or an unsupported bundle. Convert it to PEM.
     #[error(
-        "{0} is not in the format that is read, PEM; convert it with `openssl {convert} -in {0} -out {0}.new && \
-         mv {0}.new {0}`", path.display()
+        "{0} is not in the format that is read, PEM; convert it with `openssl {convert} {1}`",
+        path.display(), in_place(path)
     )]
     NotPem {
         /// Path of the file.
@@ -317,4 +320,16 @@ impl IdentityError {
             Self::Entropy(_) => "no-entropy",
         }
     }
+}
+
+/// End of a command of `openssl` that replaces the file at `path` by its output.
+fn in_place(path: &std::path::Path) -> String {
+    let old = path.display().to_string();
+    let new = format!("{old}.new");
+    let replace = ShellCommand::new("mv").operand(&new).operand(&old);
+    format!(
+        "-in {} -out {} && {replace}",
+        shell_quoted(&old),
+        shell_quoted(&new)
+    )
 }

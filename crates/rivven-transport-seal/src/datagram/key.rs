@@ -6,6 +6,7 @@ use std::{
 };
 
 use rivven_crypto_primitives::{EntropyError, random_bytes};
+use rivven_types::internal::ShellCommand;
 use zeroize::Zeroizing;
 
 use crate::secret_file::{self, ReadError};
@@ -41,8 +42,8 @@ pub enum GossipKeyError {
     /// The file is readable by everybody, or by a group that neither this process nor the file's owner
     /// belongs to. Restrict its mode.
     #[error(
-        "the gossip key {0} can be read by others; run `chmod 600 {0}`, or mount it with `defaultMode: 0440` if it is \
-         a secret of Kubernetes", path.display()
+        "the gossip key {0} can be read by others; run `{1}`, or mount it with `defaultMode: 0440` if it is \
+         a secret of Kubernetes", path.display(), ShellCommand::new("chmod 600").operand(path.display())
     )]
     Exposed {
         /// Path of the file.

@@ -6,6 +6,7 @@ use std::{
 };
 
 use rivven_crypto_primitives::Sha256;
+use rivven_types::internal::ShellCommand;
 use zeroize::Zeroizing;
 
 use crate::{
@@ -37,7 +38,7 @@ pub enum KeyFileError {
         source: io::Error,
     },
     /// The file is readable by other users. Restrict its mode, and rotate the keys.
-    #[error("the gossip keys {0} can be read by others; run `chmod 600 {0}`", path.display())]
+    #[error("the gossip keys {0} can be read by others; run `{1}`", path.display(), ShellCommand::new("chmod 600").operand(path.display()))]
     Exposed {
         /// Path of the file.
         path: PathBuf,

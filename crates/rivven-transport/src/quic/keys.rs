@@ -7,6 +7,7 @@ use std::{
 
 use rivven_crypto::{EntropyError, hkdf_sha256, random_bytes};
 use rivven_transport_seal::internal::{KeyFile, ReadError};
+use rivven_types::internal::ShellCommand;
 use zeroize::Zeroizing;
 
 /// Start of the file; 0 is the format version, which is unstable.
@@ -40,7 +41,7 @@ pub enum QuicKeysError {
         source: io::Error,
     },
     /// The file is readable by other users. Restrict its mode, or remove it.
-    #[error("the QUIC key file {0} can be read by others; run `chmod 600 {0}` or remove it", path.display())]
+    #[error("the QUIC key file {0} can be read by others; run `{1}` or remove it", path.display(), ShellCommand::new("chmod 600").operand(path.display()))]
     Exposed {
         /// Path of the file.
         path: PathBuf,

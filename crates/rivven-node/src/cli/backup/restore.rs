@@ -7,6 +7,7 @@ use std::{
 
 use clap::Args;
 use rivven_cluster::{advice::shell_quoted, identity::date_text};
+use rivven_types::internal::ShellCommand;
 
 use super::{
     directory::{Directory, Series, Versions},
@@ -257,8 +258,10 @@ async fn choose_records(
         .filter(|name| named.is_empty() && !chosen.contains_key(*name))
     {
         remark(&format!(
-            "warning: topic {name} has no leader, and no backup; delete it, or begin it empty with `rivven-node topic elect \
-             {name} --accept-loss --reason restore`"
+            "warning: topic {name} has no leader, and no backup; delete it, or begin it empty with `{}`",
+            ShellCommand::new("rivven-node topic elect")
+                .operand(name)
+                .words("--accept-loss --reason restore")
         ));
     }
     other_dirs.retain(|other| *other != dir);

@@ -2,6 +2,7 @@
 
 use clap::Subcommand;
 use rivven_admin::{FeatureBody, FeaturesBody};
+use rivven_types::internal::ShellCommand;
 
 use crate::cli::{
     args::{AskArgs, ChangeArgs},
@@ -90,8 +91,10 @@ fn next_step(view: &FeaturesBody) -> String {
         |feature| {
             format!(
                 "until a level is finalised the release before can come back; then: \
-                 `rivven-node feature finalize {} {}`",
-                feature.feature, feature.common
+                 `{}`",
+                ShellCommand::new("rivven-node feature finalize")
+                    .operand(&feature.feature)
+                    .operand(feature.common)
             )
         },
     )

@@ -3,6 +3,7 @@
 use clap::Subcommand;
 use rivven_admin::StateAnswerBody;
 use rivven_cluster::transport::random_bytes;
+use rivven_types::internal::shell_option;
 
 use crate::{
     cli::{
@@ -144,7 +145,8 @@ fn propose(
     });
     proposed.map_err(|failure| match is_unknown {
         true => failure.after(&format!(
-            "the command may have been applied, so repeat it only with `--key {key}`: "
+            "the command may have been applied, so repeat it only with `{}`: ",
+            shell_option("--key", &key)
         )),
         false => failure,
     })

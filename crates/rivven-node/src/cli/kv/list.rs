@@ -4,6 +4,7 @@ use clap::Args;
 use comfy_table::Table;
 use rivven_admin::{KeyBody, ListingBody};
 use rivven_cluster::{Consistency, KeyRange, KvListing};
+use rivven_types::internal::shell_option;
 
 use super::{
     connection::{ConnectArgs, with_kv},
@@ -123,8 +124,8 @@ impl Rows {
         let rest = if page.more { "; there are more" } else { "" };
         out.line(format_args!("{count} {keys} at revision {revision}{rest}"));
         if let Some((last, _)) = page.entries.last().filter(|_| page.more) {
-            let last = printable(last);
-            out.line(format_args!("continue with --after {last} --revision {revision}"));
+            let after = printable(&shell_option("--after", last));
+            out.line(format_args!("continue with {after} --revision {revision}"));
         }
     }
 }

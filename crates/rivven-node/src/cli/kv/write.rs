@@ -10,6 +10,7 @@ use clap::{Args, builder::NonEmptyStringValueParser};
 use rivven_cluster::{
     Consistency, KeyRange, KvOp, KvOpResult, KvTxn, LeaseId, Lifetime, MAX_VALUE_BYTES, Swap,
 };
+use rivven_types::internal::shell_option;
 use serde::Serialize;
 
 use super::connection::{ConnectArgs, no_such_key, with_kv, write_once};
@@ -158,7 +159,10 @@ fn delete_prefix(
     );
     let question = format!("{count}\nType the prefix to delete them: ");
     if !is_confirmed(prefix, confirm, &question)? {
-        let message = format!("{count}, and nothing was deleted; confirm with --confirm {prefix}");
+        let message = format!(
+            "{count}, and nothing was deleted; confirm with {}",
+            shell_option("--confirm", prefix)
+        );
         return Err(Failure::usage("not-confirmed", message));
     }
     let deleted = block_on(write_once(connection, async |kv| {

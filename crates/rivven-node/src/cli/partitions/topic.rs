@@ -11,6 +11,7 @@ use rivven_admin::{
     AssignmentsBody, ChangeTopicBody, CreateTopicBody, NewTopicBody, TopicBody,
     internal::{Endpoint, endpoints},
 };
+use rivven_types::internal::shell_option;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
@@ -120,7 +121,10 @@ impl PageArgs {
 /// Tells how to continue after the entry `last`, if there are more.
 fn continuation(more: Option<bool>, last: Option<impl Display>, out: &mut Output) {
     if let (Some(true), Some(last)) = (more, last) {
-        out.line(format_args!("\nthere are more; continue with --after {last}"));
+        out.line(format_args!(
+            "\nthere are more; continue with {}",
+            shell_option("--after", last)
+        ));
     }
 }
 

@@ -5,6 +5,7 @@ mod delete;
 use clap::{Args, Subcommand};
 use rivven_admin::{GroupBody, GroupsBody, ResetBody, internal::endpoints};
 use rivven_consumer::StartAt;
+use rivven_types::internal::ShellCommand;
 
 use self::delete::DeleteArgs;
 use super::place::Place;
@@ -120,7 +121,8 @@ fn evict(name: &str, member: &str, change: &ChangeArgs, out: &mut Output) -> Res
     let partitions = match evicted.has_left {
         true => "its partitions are free for the other members".to_owned(),
         false => format!(
-            "its partitions move when its session ends; check that with `rivven-node group describe {name}`"
+            "its partitions move when its session ends; check that with `{}`",
+            ShellCommand::new("rivven-node group describe").operand(name)
         ),
     };
     out.done(
@@ -180,7 +182,10 @@ fn describe(group: &GroupBody, out: &mut Output) {
     for topic in &group.former_topics {
         out.line(format_args!(
             "\nno member reads {topic}, so it does not count as lag; to delete its offsets: \
-             `rivven-node group delete {name} --topic {topic}`"
+             `{}`",
+            ShellCommand::new("rivven-node group delete")
+                .operand(name)
+                .option("--topic", topic)
         ));
     }
     if (group.partitions.iter())
@@ -188,7 +193,8 @@ fn describe(group: &GroupBody, out: &mut Output) {
     {
         out.line(format_args!(
             "\nan offset is outside its partition, whose records were deleted or lost; choose another with \
-             `rivven-node group reset {name}`"
+             `{}`",
+            ShellCommand::new("rivven-node group reset").operand(name)
         ));
     }
 }

@@ -10,6 +10,7 @@ use rivven_admin::MemberAuthoritiesBody;
 use rivven_transport::identity::{
     CA_KEY_FILE, CertificateRecord, Holder, OLD_CA_FILE, Rotation, RotationStage, Subject,
 };
+use rivven_types::internal::shell_option;
 use serde::Serialize;
 
 use super::survey::{Survey, trusted};
@@ -223,12 +224,15 @@ fn copy(rotation: &Rotation, holder: &Holder) -> String {
     let (role, name) = id.split_once('/').unwrap_or_default();
     format!(
         "give it new files: {}",
-        issue(rotation.dir(), &format!("--{role} {name}"))
+        issue(rotation.dir(), &shell_option(&format!("--{role}"), name))
     )
 }
 
 fn issue(ca: &Path, holder: &str) -> String {
-    format!("rivven-node cert issue --ca {} {holder}", ca.display())
+    format!(
+        "rivven-node cert issue {} {holder}",
+        shell_option("--ca", ca.display())
+    )
 }
 
 pub(super) fn hex(fingerprint: &[u8; 32]) -> String {

@@ -2,6 +2,7 @@
 
 use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser};
 use rivven_admin::internal::endpoints;
+use rivven_types::internal::shell_option;
 use serde::Serialize;
 
 use crate::{
@@ -174,7 +175,7 @@ impl DeleteArgs {
         if !self.names.is_empty() || is_confirmed(word, self.confirm.as_deref(), &question)? {
             return Ok(());
         }
-        let message = format!("{effect}; confirm with --confirm {word}");
+        let message = format!("{effect}; confirm with {}", shell_option("--confirm", word));
         Err(Failure::usage("not-confirmed", message))
     }
 

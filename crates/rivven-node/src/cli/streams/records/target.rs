@@ -16,6 +16,7 @@ use rivven_admin::{
 use rivven_backup::{Archive, RestoreTarget, SavedTopic, TopicInfo};
 use rivven_cluster::{NodeId, identity::date_text};
 use rivven_log::RESTORING_SETTING;
+use rivven_types::internal::ShellCommand;
 
 use super::common::Session;
 use crate::{
@@ -372,8 +373,16 @@ async fn require_no_remains(
     if !has_records {
         return Ok(());
     }
-    let elect = format!("`rivven-node topic elect {name} --reason restore`");
-    let replace = format!("run `rivven-node topic delete {name}`, and repeat this command");
+    let elect = format!(
+        "`{}`",
+        ShellCommand::new("rivven-node topic elect")
+            .operand(name)
+            .words("--reason restore")
+    );
+    let replace = format!(
+        "run `{}`, and repeat this command",
+        ShellCommand::new("rivven-node topic delete").operand(name)
+    );
     let advice = match (only_saved, only_stored) {
         (0, _) => format!(
             "they reach as far as the backup; run {elect}, and add --skip-existing for the other topics"
@@ -427,8 +436,9 @@ fn empty_replica(partition: &PartitionBody, positions: &[PositionBody]) -> Resul
     };
     node.ok_or_else(|| {
         let message = format!(
-            "no replica of {topic}/{number} answers; start the nodes that `rivven-node topic list {topic}` shows, with records \
-             enabled. Only if they are lost for good, delete the topic, and repeat this command"
+            "no replica of {topic}/{number} answers; start the nodes that `{}` shows, with records \
+             enabled. Only if they are lost for good, delete the topic, and repeat this command",
+            ShellCommand::new("rivven-node topic list").operand(topic)
         );
         Failure::runtime("no-replica-to-elect", message)
     })
