@@ -9,6 +9,7 @@ pub(super) mod problems;
 
 use rivven_cluster_runtime::{Check, status::Stage};
 use rivven_raft::RaftStatus;
+use rivven_transport::TaskGroup;
 
 pub(crate) use self::{
     facts::Facts,
@@ -24,11 +25,15 @@ const MAX_LAG: u64 = 10_000;
 ///
 /// A node that waits for disk space recovers by itself, and a removed one stays removed: neither fails, since a restart
 /// would not help.
-pub fn liveness(raft: Option<RaftStatus>) -> Vec<Check> {
+pub fn liveness(raft: Option<RaftStatus>, tasks: &TaskGroup) -> Vec<Check> {
     let failure = raft
         .filter(|status| !status.removed)
         .and_then(|status| status.stopped);
-    vec![absent("raft_running", failure, "not failed")]
+    let failed_task = tasks.supervisor().failure().map(|failure| failure.to_string());
+    vec![
+        absent("raft_running", failure, "not failed"),
+        absent("tasks_running", failed_task, "not failed"),
+    ]
 }
 
 /// Evaluates the readiness checks.

@@ -145,7 +145,8 @@ impl Cluster {
         self.0.router.clone()
     }
 
-    /// New group for tasks of your program that end with this node. In a simulation they also pause with it.
+    /// New group for tasks of your program that end with this node. In a simulation they also pause with it. Start a
+    /// task that the node must not outlive with [`TaskGroup::spawn_loop`].
     #[must_use]
     pub fn tasks(&self) -> TaskGroup {
         self.0.tasks.child()
@@ -296,7 +297,7 @@ impl Cluster {
     /// Liveness checks: a failed one means that the process should be restarted. They never need a quorum.
     #[must_use]
     pub fn liveness(&self) -> Vec<Check> {
-        node_health::liveness(self.raft().get().map(RaftNode::status))
+        node_health::liveness(self.raft().get().map(RaftNode::status), &self.0.tasks)
     }
 
     /// Readiness checks: the node can serve if all of them pass.
@@ -325,7 +326,10 @@ impl Cluster {
     /// glibc, without which the process grows instead, and nothing for one that does so by itself, like that of musl.
     pub fn return_memory(&self, trim: fn()) {
         let LocalNode { raft, tasks, .. } = &*self.0;
-        drop(tasks.spawn(Arc::clone(raft).return_memory(tasks.clone(), trim)));
+        tasks.spawn_loop(
+            "memory-return",
+            Arc::clone(raft).return_memory(tasks.clone(), trim),
+        );
     }
 
     /// Waits until every check of [`Self::readiness`] passes.

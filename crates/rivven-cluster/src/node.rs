@@ -2,7 +2,7 @@
 
 use std::{
     path::Path,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, Mutex, OnceLock, Weak},
     time::Duration,
 };
 
@@ -113,9 +113,21 @@ impl LocalNode {
                 node.kill().await;
                 return Err(error);
             }
+            node.tasks
+                .spawn(Self::kill_at_failure(Arc::downgrade(&node), node.tasks.sibling()));
             Ok(node)
         }
         .boxed()
+    }
+
+    /// Stops the node once an essential task has failed. The stop aborts the node's tasks, so it runs `outside` of them.
+    async fn kill_at_failure(node: Weak<Self>, outside: TaskGroup) {
+        let failure = outside.supervisor().failed().await;
+        let Some(node) = node.upgrade() else { return };
+        outside.spawn_essential("stop", async move {
+            tracing::error!(node_id = node.context.local.node, %failure, "the node has failed, and stops");
+            node.kill().await;
+        });
     }
 
     /// Opens the data directory and the ports, and connects the parts.
@@ -130,12 +142,14 @@ impl LocalNode {
         let machine = crate::machines::machine(&config.data_dir);
         #[cfg(not(feature = "simulation"))]
         let machine: Option<Machine> = None;
+        let router = Router::new();
         let tasks = machine.as_ref().map_or_else(TaskGroup::current, Machine::tasks);
+        let tasks = tasks.supervised_by(&router.lifecycle());
+        tasks.supervisor().contain_logger();
         let starts = Starts::open(dir.path(), local.clone(), tasks.clone());
         let plane = PlaneHost::open(plane, dir.path(), &local, &tasks).await?;
         let first_key = gossip_keys::bootstrap(&config.tls_dir)?;
         let keys = GossipKeys::open(first_key.clone(), dir.path(), &tasks)?;
-        let router = Router::new();
         router.run_abandoned_on(tasks.clone());
         let founders = Arc::new(Founders::open(local.clone(), dir.path(), tasks.clone())?);
         let check = serve_founding(&router, &founders, &starts);
@@ -205,11 +219,17 @@ impl LocalNode {
         let context = &self.context;
         let published = &self.published;
         if context.config.renewal == Renewal::Automatic {
-            tasks.spawn(self.tokens.renewer().run());
+            tasks.spawn_loop("certificate-renewal", self.tokens.renewer().run());
         }
-        tasks.spawn(Arc::clone(&self.tokens).follow_key(tasks.clone()));
-        tasks.spawn(context.resolve_peers());
-        tasks.spawn(watch_gossip(Arc::clone(raft), Arc::clone(context)));
+        tasks.spawn_loop(
+            "authority-key",
+            Arc::clone(&self.tokens).follow_key(tasks.clone()),
+        );
+        tasks.spawn_essential("peer-addresses", context.resolve_peers());
+        tasks.spawn_essential(
+            "gossip-problems",
+            watch_gossip(Arc::clone(raft), Arc::clone(context)),
+        );
         gossip_keys::serve(&self.router, keys, raft, Arc::clone(published));
         authorities::serve(&self.router, &self.tokens, tasks);
         observe::serve(&self.router, &self.peers);
@@ -220,24 +240,27 @@ impl LocalNode {
         }
         let keyring = Arc::clone(&keys.keyring);
         let published = Arc::clone(published);
-        tasks.spawn(gossip_keys::follow(keyring, Arc::clone(context), published));
+        tasks.spawn_loop(
+            "gossip-keys",
+            gossip_keys::follow(keyring, Arc::clone(context), published),
+        );
         if let Some(founding) = context.founders.accepted() {
             self.starter.start(&founding).await?;
         }
-        tasks.spawn(check.follow_rivals(context.transport.clone()));
-        tasks.spawn(bootstrap::run(Arc::clone(&self.starter)));
-        tasks.spawn(observe::own_node(Arc::clone(&self.peers), tasks.clone()));
-        tasks.spawn(Arc::clone(&self.monitor.disk).run(tasks.clone()));
-        tasks.spawn(self.take_part(plane));
+        tasks.spawn_loop("rival-clusters", check.follow_rivals(context.transport.clone()));
+        tasks.spawn_essential("founding", bootstrap::run(Arc::clone(&self.starter)));
+        tasks.spawn_loop(
+            "own-health",
+            observe::own_node(Arc::clone(&self.peers), tasks.clone()),
+        );
+        tasks.spawn_loop("disk-space", Arc::clone(&self.monitor.disk).run(tasks.clone()));
+        tasks.spawn_essential("member", self.take_part(plane));
         let status = self.monitor.backups.clone();
         let kv = raft.kv(&self.guards);
-        tasks.spawn(backup::run(
-            Arc::clone(raft),
-            Arc::clone(context),
-            kv,
-            status,
-            tasks.clone(),
-        ));
+        tasks.spawn_loop(
+            "backup-age",
+            backup::run(Arc::clone(raft), Arc::clone(context), kv, status, tasks.clone()),
+        );
         Ok(())
     }
 
@@ -248,6 +271,7 @@ impl LocalNode {
         let keys = Arc::clone(&self.keys);
         let token_uses = Arc::clone(&self.token_uses);
         let router = self.router.clone();
+        let tasks = self.tasks.clone();
         let raft = Arc::clone(&self.raft);
         let context = Arc::clone(&self.context);
         let published = Arc::clone(&self.published);
@@ -257,24 +281,31 @@ impl LocalNode {
             let published = &*published;
             let node = raft.started().await;
             let drainer = drain::Drainer::new(raft, context, published, &peers);
-            let tasks = [
-                controller::run(raft, context, published, &peers).boxed(),
-                gossip_keys::lead(&keys, raft, context, published, &peers).boxed(),
-                bootstrap::announce(context, published, &node).boxed(),
-                drainer.follow_mark(&node, &router).boxed(),
-                monitor.watch(&node).boxed(),
-                registration::run(raft, context, published, &peers, plane).boxed(),
-                members::run(raft, context, published).boxed(),
-                monitor
-                    .memory
-                    .run(raft, context, published, router.admission())
-                    .boxed(),
-                revocation::run(raft, context, published).boxed(),
-                api_tokens::run(raft, &token_uses).boxed(),
-                compare_foundings(raft, context, published).boxed(),
+            let memory = monitor.memory.run(raft, context, published, router.admission());
+            let registration = registration::run(raft, context, published, &peers, plane);
+            let key_rotation = gossip_keys::lead(&keys, raft, context, published, &peers);
+            let loops = [
+                (
+                    "controller",
+                    controller::run(raft, context, published, &peers).boxed(),
+                ),
+                ("gossip-key-rotation", key_rotation.boxed()),
+                (
+                    "announcement",
+                    bootstrap::announce(context, published, &node).boxed(),
+                ),
+                ("drain", drainer.follow_mark(&node, &router).boxed()),
+                ("monitor", monitor.watch(&node).boxed()),
+                ("registration", registration.boxed()),
+                ("members", members::run(raft, context, published).boxed()),
+                ("memory", memory.boxed()),
+                ("revocations", revocation::run(raft, context, published).boxed()),
+                ("token-uses", api_tokens::run(raft, &token_uses).boxed()),
+                ("foundings", compare_foundings(raft, context, published).boxed()),
             ];
+            let loops = loops.map(|(name, task)| tasks.as_loop(name, task));
             // Unlike `join!`, polls only those that were woken.
-            FuturesUnordered::from_iter(tasks).count().await;
+            FuturesUnordered::from_iter(loops).count().await;
         }
     }
 
@@ -348,6 +379,8 @@ impl LocalNode {
         self.context.swim.shutdown().await;
         self.context.transport.shutdown(TRANSPORT_GRACE).await;
         self.router.clear();
+        let failure = self.tasks.supervisor().failure();
+        report.warnings.extend(failure.map(|failure| failure.to_string()));
         let have_ended = self.tasks.join(TASK_GRACE).await;
         if !have_ended {
             report.warnings.push("some tasks did not end in time".into());

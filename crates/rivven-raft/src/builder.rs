@@ -33,7 +33,7 @@ impl RaftNode<KvStore> {
     /// Starts a node of this process's default cluster, with [`KvStore`] and the log in memory.
     ///
     /// The nodes of the process that list each other as peers elect a leader; this function does not wait for it.
-    /// The node opens no port and no file, so its data is lost with the process; a warning says so once.
+    /// The node opens no port and no file, so its data is lost with the process.
     /// [`RaftNode::builder`] accepts a data directory, a transport and any other state machine.
     ///
     /// # Errors
@@ -89,10 +89,18 @@ impl<S: StateMachine> RaftBuilder<S> {
         self
     }
 
-    /// Stores log, vote and snapshots in this directory. Without a data directory nothing is durable.
+    /// Stores log, vote and snapshots in this directory. A node on a transport with a socket needs one.
     #[must_use]
     pub fn data_dir(mut self, dir: NodeDir) -> Self {
         self.settings.dir = Some(dir);
+        self
+    }
+
+    /// Lets a node on a transport with a socket run without a [data directory](Self::data_dir). For tests and
+    /// benchmarks: a restarted node forgets its votes and its log, so acknowledged commands can be lost.
+    #[must_use]
+    pub const fn in_memory(mut self) -> Self {
+        self.settings.in_memory = true;
         self
     }
 

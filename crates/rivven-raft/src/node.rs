@@ -37,7 +37,7 @@ use rivven_raft_proto::{
     limits::ProposalLimits, system::Levels,
 };
 use rivven_raft_store_impl::{LogActivity, NodeDir};
-use rivven_transport_rpc::{CallCtx, PeerStatus, Rejection, Transport};
+use rivven_transport_rpc::{CallCtx, PeerStatus, Rejection, Supervisor, Transport};
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 use tokio::sync::{Semaphore, watch};
 
@@ -415,12 +415,26 @@ impl Inner {
             factory.transport.clone(),
             Arc::clone(&source),
         );
-        drop(group.spawn(compare));
+        group.spawn_essential("raft-divergence", compare);
         let shared = Arc::clone(&factory.shared);
         let tasks = group.clone();
-        drop(group.spawn(async move { shared.readers.expire(&tasks).await }));
-        drop(group.spawn(supervise(factory, slot, source, core)));
-        Ok(Arc::new(node))
+        group.spawn_loop("raft-readers", async move { shared.readers.expire(&tasks).await });
+        group.spawn_essential("raft-restarts", supervise(factory, slot, source, core));
+        let node = Arc::new(node);
+        group.spawn(Self::end_at_failure(
+            Arc::downgrade(&node),
+            group.supervisor().clone(),
+        ));
+        Ok(node)
+    }
+
+    /// Stops the node once an essential task has failed, so that it does not lead without it.
+    async fn end_at_failure(node: Weak<Self>, supervisor: Supervisor) {
+        let failure = supervisor.failed().await;
+        if let Some(node) = node.upgrade() {
+            node.end(&failure.to_string());
+            tracing::error!(node_id = node.node_id, %failure, "the Raft node has stopped; restart it");
+        }
     }
 
     /// Handle of the consensus core, or the reason why no leader is known at present.

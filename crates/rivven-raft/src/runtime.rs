@@ -81,7 +81,7 @@ impl AsyncRuntime for NodeRuntime {
         let group = scope.group().clone();
         // Boxed here, so that the wrapper is compiled once for each output type.
         let future: BoxFuture<'static, T::Output> = Box::pin(future);
-        NodeJoinHandle(group.spawn(async move { scope.run(future).await }))
+        NodeJoinHandle(group.spawn_essential("raft-core", async move { scope.run(future).await }))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

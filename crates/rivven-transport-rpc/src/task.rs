@@ -2,25 +2,33 @@
 
 pub(crate) mod clock;
 pub(crate) mod lifecycle;
+pub(crate) mod logger;
 mod process;
+pub(crate) mod supervisor;
 pub(crate) mod ticks;
 
 use std::{panic::resume_unwind, time::Duration};
 
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use tokio::{runtime::Handle, task::JoinHandle};
 use tokio_util::{
     sync::CancellationToken,
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
-use self::process::Process;
+use self::{lifecycle::Lifecycle, process::Process, supervisor::Supervisor};
 
 /// Set of tasks with one owner, ended together.
 ///
 /// All tasks are spawned through a group, so none outlives its owner, and a simulation can kill a node by
 /// aborting its group. Clones share the group. Dropping a handle aborts nothing; the owner calls
 /// [`TaskGroup::abort`].
+///
+/// | Started with | If it returns | If it panics |
+/// |---|---|---|
+/// | [`Self::spawn`] | nothing happens | only its handle shows it |
+/// | [`Self::spawn_essential`] | nothing happens | the node [fails](Lifecycle::failed) |
+/// | [`Self::spawn_loop`] | the node fails | the node fails |
 #[derive(Clone, Debug)]
 pub struct TaskGroup {
     handle: Handle,
@@ -30,6 +38,7 @@ pub struct TaskGroup {
     ancestors: Vec<TaskTracker>,
     /// `None` outside a simulation.
     process: Option<Process>,
+    supervisor: Supervisor,
 }
 
 impl TaskGroup {
@@ -42,6 +51,7 @@ impl TaskGroup {
             ended: CancellationToken::new(),
             ancestors: Vec::new(),
             process: None,
+            supervisor: Supervisor::default(),
         }
     }
 
@@ -69,10 +79,26 @@ impl TaskGroup {
         Self::new(Handle::current())
     }
 
-    /// Creates an independent, empty group on the same runtime.
+    /// Creates an independent, empty group on the same runtime, for the same node.
     #[must_use]
     pub fn sibling(&self) -> Self {
-        Self::new(self.handle.clone())
+        Self {
+            supervisor: self.supervisor.clone(),
+            ..Self::new(self.handle.clone())
+        }
+    }
+
+    /// Makes this handle, and the groups that are created from it, report failed tasks to `node`.
+    #[must_use]
+    pub fn supervised_by(mut self, node: &Lifecycle) -> Self {
+        self.supervisor = node.supervisor().clone();
+        self
+    }
+
+    /// Record of the essential tasks of the node that this group belongs to.
+    #[must_use]
+    pub const fn supervisor(&self) -> &Supervisor {
+        &self.supervisor
     }
 
     /// Creates an empty group that can be aborted separately, and is aborted with this group at the latest.
@@ -87,6 +113,7 @@ impl TaskGroup {
             ended: self.ended.child_token(),
             ancestors,
             process: self.process.clone(),
+            supervisor: self.supervisor.clone(),
         }
     }
 
@@ -97,6 +124,37 @@ impl TaskGroup {
         F::Output: Send + 'static,
     {
         self.spawn_boxed(Box::pin(task))
+    }
+
+    /// Like [`Self::spawn`], for a task that the node needs until it returns. If it panics, the node
+    /// [fails](Lifecycle::failed).
+    pub fn spawn_essential<F>(&self, name: &'static str, task: F) -> JoinHandle<Option<F::Output>>
+    where
+        F: Future + Send + 'static,
+        F::Output: Send + 'static,
+    {
+        self.spawn_boxed(self.supervisor.watch(name, Box::pin(task)))
+    }
+
+    /// Runs `task` until the group is aborted. If it returns or panics before, the node [fails](Lifecycle::failed).
+    pub fn spawn_loop(&self, name: &'static str, task: impl Future + Send + 'static) {
+        let task = Box::pin(task.map(drop));
+        self.spawn_boxed(self.as_loop(name, task));
+    }
+
+    /// Supervises `task` as [`Self::spawn_loop`] does, for loops that share one task of this group.
+    #[must_use]
+    pub fn as_loop<'a>(&self, name: &'static str, task: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
+        let task = self.supervisor.watch(name, task);
+        let supervisor = self.supervisor.clone();
+        let ended = self.ended.clone();
+        Box::pin(async move {
+            task.await;
+            // An aborted task is polled once more, and may then find that its inputs are gone.
+            if !ended.is_cancelled() {
+                supervisor.report(name, None);
+            }
+        })
     }
 
     /// Spawns a trait object, so this code is compiled once for each output type instead of once for each

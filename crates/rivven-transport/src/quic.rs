@@ -408,7 +408,8 @@ impl QuicTransportBuilder {
             None if accepts => IoRuntime::start().map_err(BindError::Threads)?,
             None => IoRuntime::of_clients().map_err(BindError::Threads)?,
         };
-        let drivers = runtime.drivers(&callers, ticks, pace.standby);
+        let node = self.router.lifecycle();
+        let drivers = runtime.drivers(&callers, &node, ticks, pace.standby);
         let standby = drivers.standby();
         let crowded = config::crowded_server(&server);
         let server = accepts.then_some(server);
@@ -433,8 +434,8 @@ impl QuicTransportBuilder {
             local: self.local,
             local_addr,
             router: self.router,
-            tasks: runtime.new_group(),
-            upkeep: TaskGroup::new(callers.clone()),
+            tasks: runtime.new_group().supervised_by(&node),
+            upkeep: TaskGroup::new(callers.clone()).supervised_by(&node),
             streams: TaskGroup::new(callers.clone()),
             last_queue: Mutex::default(),
             pause_limit: PauseLimit::default(),
@@ -468,9 +469,8 @@ impl QuicTransportBuilder {
         });
         spawn_tasks(&shared, endpoint, crowded);
         if let Some((socket, tls)) = tcp {
-            shared
-                .tasks
-                .spawn(accept::over_tcp::listen(Arc::clone(&shared), socket, tls));
+            let listening = accept::over_tcp::listen(Arc::clone(&shared), socket, tls);
+            spawn_listener(&shared, "tcp-listener", listening);
         }
         Ok(QuicNetwork { shared, runtime })
     }
@@ -545,11 +545,23 @@ fn tcp_server(trust: &Arc<trust::Trust>) -> Result<rustls::ServerConfig, BindErr
 fn spawn_tasks(shared: &Arc<Shared>, endpoint: Option<Endpoint>, crowded: Arc<quinn::ServerConfig>) {
     spawn_upkeep(shared.trust.watch(), &shared.upkeep);
     if let Some(endpoint) = endpoint {
-        shared
-            .tasks
-            .spawn(admission::accept_loop(Arc::clone(shared), endpoint, crowded));
+        let accepting = admission::accept_loop(Arc::clone(shared), endpoint, crowded);
+        spawn_listener(shared, "quic-listener", accepting);
     }
-    shared.upkeep.spawn(report_refusals(Arc::clone(shared)));
+    shared
+        .upkeep
+        .spawn_loop("refusal-report", report_refusals(Arc::clone(shared)));
+}
+
+/// Starts a loop that may end only once the transport closes.
+fn spawn_listener(shared: &Shared, name: &'static str, listening: impl Future<Output = ()> + Send + 'static) {
+    let closing = shared.closing.clone();
+    shared.tasks.spawn_loop(name, async move {
+        listening.await;
+        if closing.is_cancelled() {
+            std::future::pending::<()>().await;
+        }
+    });
 }
 
 /// Logs the number of suppressed refusals for each address, once it makes no further attempts.

@@ -154,7 +154,7 @@ impl<D: DataPlane> ClusterBuilder<D> {
         if let Some(host) = node.plane() {
             let driver = Driver::new(host, &node.duties, observer);
             plane.started(&cluster.downgrade()).await;
-            node.tasks.spawn(driver.run());
+            node.tasks.spawn_loop("data-plane", driver.run());
         } else {
             tracing::info!(
                 target: LOG_TARGET,

@@ -22,4 +22,5 @@ mod operator;
 mod partitions;
 mod reconnects;
 mod settings;
+mod tasks;
 mod timeouts;

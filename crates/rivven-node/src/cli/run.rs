@@ -16,7 +16,7 @@ use rivven_admin::{
 };
 use rivven_cluster::{AnonymousAccess, Cluster, ClusterConfig, StartError};
 use rivven_log::{Log, LogOptions, SegmentStore};
-use rivven_transport::identity::dns_name;
+use rivven_transport::{Lifecycle, TaskGroup, identity::dns_name};
 use tokio::{
     net::TcpListener,
     runtime::Handle,
@@ -35,6 +35,9 @@ use crate::{
 
 /// Interval of the liveness checks.
 const LIVENESS_PERIOD: Duration = Duration::from_secs(1);
+
+/// Time that the servers get to end. They close their connections earlier by themselves.
+const SERVER_GRACE: Duration = Duration::from_secs(60);
 
 pub(crate) fn run(args: &RunArgs, out: &mut Output) -> Result<(), Failure> {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -89,16 +92,21 @@ async fn serve(config: ClusterConfig, mut stop: Stop, reload: Reload) -> Result<
         // An error means that the sender was dropped, which also stops the servers.
         let _ = stopped.wait_for(|stopped| *stopped).await;
     };
-    let mut servers = JoinSet::new();
+    let own = Lifecycle::default();
+    let servers = TaskGroup::current().supervised_by(&own);
     let until = until_stopped(stopped.clone());
     if needs_tls {
-        servers.spawn(startup.clone().serve_admin_tls(admin, until));
+        servers.spawn_loop("admin-port", startup.clone().serve_admin_tls(admin, until));
     } else {
-        servers.spawn(startup.clone().serve_admin(admin, until));
+        servers.spawn_loop("admin-port", startup.clone().serve_admin(admin, until));
     }
-    servers.spawn(startup.clone().serve_health(health, until_stopped(stopped)));
-    let mut reloading = JoinSet::new();
-    reloading.spawn(reload.run(startup.clone(), token_file.clone()));
+    servers.spawn_loop(
+        "health-port",
+        startup.clone().serve_health(health, until_stopped(stopped)),
+    );
+    servers
+        .sibling()
+        .spawn_loop("reload", reload.run(startup.clone(), token_file.clone()));
 
     let Some(cluster) = start(config.clone(), &mut stop).await? else {
         return Ok(());
@@ -139,12 +147,12 @@ async fn serve(config: ClusterConfig, mut stop: Stop, reload: Reload) -> Result<
     );
     let mut supervisor = Supervisor::from_env();
     supervisor.started(&cluster);
-    let result = wait_for_stop(&cluster, &mut stop, &mut supervisor).await;
+    let result = wait_for_stop(&cluster, &own, &mut stop, &mut supervisor).await;
     supervisor.stopping();
     // The API serves until the node has handed over its work, so that pending requests are answered.
     shut_down(&cluster, &mut stop).await;
     stopping.send_replace(true);
-    while servers.join_next().await.is_some() {}
+    servers.join(SERVER_GRACE).await;
     info!("node stopped");
     result
 }
@@ -227,15 +235,19 @@ pub fn trim_allocator() {
     glibc::trim();
 }
 
-/// Waits for a request to stop, or for a failed liveness check.
+/// Waits for a request to stop, for a failed liveness check, or for the failure of one of the program's `own` tasks.
 async fn wait_for_stop(
     cluster: &Cluster,
+    own: &Lifecycle,
     stop: &mut Stop,
     supervisor: &mut Supervisor,
 ) -> Result<(), Failure> {
-    loop {
+    let node = cluster.lifecycle();
+    let cause = loop {
         tokio::select! {
             biased;
+            failure = node.failed() => break failure.to_string(),
+            failure = own.failed() => break failure.to_string(),
             cause = stop.requested() => {
                 info!(cause, "stopping");
                 return Ok(());
@@ -243,15 +255,13 @@ async fn wait_for_stop(
             () = tokio::time::sleep(LIVENESS_PERIOD) => {}
         }
         if let Some(check) = cluster.liveness().into_iter().find(|check| !check.ok) {
-            error!(check = check.name, detail = check.detail, "the node has failed");
-            let message = format!(
-                "the node has failed: {} ({}); correct the cause and start it again",
-                check.detail, check.name
-            );
-            return Err(Failure::runtime("node-failed", message));
+            break format!("{} ({})", check.detail, check.name);
         }
         supervisor.alive(cluster);
-    }
+    };
+    error!(cause, "the node has failed");
+    let message = format!("the node has failed: {cause}; correct the cause and start it again");
+    Err(Failure::runtime("node-failed", message))
 }
 
 /// Hands over the work of the node and stops it. A second request to stop skips the rest of the handover.

@@ -73,6 +73,7 @@ pub(super) struct Settings {
     pub(super) cluster_name: String,
     pub(super) fabric: Option<Fabric>,
     pub(super) dir: Option<NodeDir>,
+    pub(super) in_memory: bool,
     pub(super) transport: Option<(Transport, Router)>,
     pub(super) snapshots: SnapshotRule,
     pub(super) log: LogOptions,
@@ -95,6 +96,7 @@ impl Settings {
             cluster_name: DEFAULT_CLUSTER.into(),
             fabric: None,
             dir: None,
+            in_memory: false,
             transport: None,
             snapshots: SnapshotRule::Growth {
                 most: DEFAULT_MAX_GROWTH_BYTES,
@@ -139,6 +141,7 @@ impl Settings {
                 .claim(&router, "raft")
                 .ok_or(StartError::TransportInUse)?;
             let tasks = self.tasks.unwrap_or_else(TaskGroup::current);
+            let tasks = tasks.supervised_by(&router.lifecycle());
             let scope = NodeScope::new(tasks, self.seed.unwrap_or_else(entropy))
                 .with_clock_speed(self.clock_speed)
                 .with_timeouts(version::core_timeouts(timing))
@@ -151,10 +154,7 @@ impl Settings {
             };
             let (disk, snapshots) = match self.dir {
                 Some(dir) => open(dir, self.log, self.disk, &scope).await?,
-                None => {
-                    warn_not_durable(node_id);
-                    (Disk::Memory(MemLogStore::new()), Snapshots::memory())
-                }
+                None => (Disk::Memory(MemLogStore::new()), Snapshots::memory()),
             };
             let lease = || Arc::new(VoteLease::new(timing.lease(), self.clock_speed));
             let factory = CoreFactory {
@@ -202,6 +202,9 @@ impl Settings {
             {
                 return Err(StartError::NoAddress);
             }
+            if transport.local_addr().is_some() && self.dir.is_none() && !self.in_memory {
+                return Err(StartError::NoDataDir);
+            }
             return Ok((transport, router, None));
         }
         let fabric = self
@@ -232,7 +235,7 @@ fn announce(node: &Arc<Inner>, members: BTreeSet<NodeId>, join: JoinAs) {
     let request = join.request(node.transport.local());
     let contacts = members.into_iter().collect();
     let announcing = announce_until_known(Arc::downgrade(node), contacts, request);
-    drop(node.scope.group().spawn(announcing));
+    drop(node.scope.group().spawn_essential("raft-joining", announcing));
 }
 
 /// Registers the node's handlers and starts its background tasks. With lease reads the leader's process is not
@@ -240,14 +243,22 @@ fn announce(node: &Arc<Inner>, members: BTreeSet<NodeId>, join: JoinAs) {
 fn serve(router: &Router, node: &Arc<Inner>, auto_finalize: Option<Duration>) {
     node.shared.readers.charge_to(router.admission());
     service::register(router, node);
-    drop(node.scope.group().spawn(follow_quorum(Arc::downgrade(node))));
+    drop(
+        node.scope
+            .group()
+            .spawn_essential("raft-quorum", follow_quorum(Arc::downgrade(node))),
+    );
     if let Some(after) = auto_finalize {
         let finalize = finalize_when_agreed(Arc::downgrade(node), after);
-        drop(node.scope.group().spawn(finalize));
+        drop(
+            node.scope
+                .group()
+                .spawn_essential("raft-feature-levels", finalize),
+        );
     }
     if node.vote_lease.is_none() && !node.shared.is_attached() {
         let watch = watch_leader(Arc::downgrade(node));
-        drop(node.scope.group().spawn(watch));
+        drop(node.scope.group().spawn_essential("raft-leader-exit", watch));
     }
 }
 
@@ -312,16 +323,6 @@ fn check_directory(local: &LocalIdentity, dir: &NodeDir) -> Result<(), StartErro
         "the transport has another identity than the data directory; peers refuse this node unless it has the identity of its first start"
     );
     Ok(())
-}
-
-fn warn_not_durable(node_id: NodeId) {
-    static WARNED: std::sync::Once = std::sync::Once::new();
-    WARNED.call_once(|| {
-        tracing::warn!(
-            node_id,
-            "the Raft log is in memory and nothing is durable; give `RaftNode::builder` a data directory"
-        );
-    });
 }
 
 async fn found(node: &Inner, voters: impl Iterator<Item = NodeId>) -> Result<(), StartError> {

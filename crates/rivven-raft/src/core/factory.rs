@@ -259,7 +259,7 @@ impl CoreFactory {
         // instead, its supervisor reports why.
         let _ = raft.metrics().changed().await;
         let giving_way = give_way(raft.metrics(), self.transport.clone(), self.timing, silence);
-        drop(scope.group().spawn(giving_way));
+        drop(scope.group().spawn_essential("raft-give-way", giving_way));
         Ok(Core {
             raft: CoreHandle::new(raft, self.scope.clone(), refill),
             group: scope.group().clone(),
@@ -277,10 +277,13 @@ impl CoreFactory {
             Arc::clone(self.shared.growth()),
             self.snapshot_state.subscribe(),
         );
-        drop(core.group.spawn(maintenance));
+        drop(core.group.spawn_essential("raft-snapshots", maintenance));
         let ticks = self.transport.ticks();
         if !self.shared.is_attached() {
-            drop(core.group.spawn(report_lag(raft.metrics(), ticks)));
+            drop(
+                core.group
+                    .spawn_essential("raft-lag", report_lag(raft.metrics(), ticks)),
+            );
         }
         // Leases that this node granted before have to expire first.
         let bound = self.vote_lease.as_ref().map(|vote_lease| vote_lease.duration());
@@ -291,7 +294,7 @@ impl CoreFactory {
             timeout,
             self.scope.clone(),
         );
-        drop(core.group.spawn(elections));
+        drop(core.group.spawn_essential("raft-elections", elections));
         if let Some(log) = core.log.clone() {
             let upkeep = LogUpkeep {
                 node_id: self.node_id,
@@ -302,13 +305,12 @@ impl CoreFactory {
                 source: Arc::clone(source),
                 group: core.group.clone(),
             };
-            drop(core.group.spawn(upkeep.run()));
+            drop(core.group.spawn_essential("raft-log-upkeep", upkeep.run()));
             let senders = Arc::clone(self.shared.sender_check());
-            drop(core.group.spawn(super::commit_floor::run(
-                raft.clone(),
-                self.transport.clone(),
-                senders,
-            )));
+            drop(core.group.spawn_essential(
+                "raft-commit-floor",
+                super::commit_floor::run(raft.clone(), self.transport.clone(), senders),
+            ));
         }
         version::start_election_timer(core, self.node_id, self.timing, ticks);
         let heartbeats = Heartbeats {
@@ -317,7 +319,7 @@ impl CoreFactory {
             timing: self.timing,
             ticks,
         };
-        drop(core.group.spawn(heartbeats.run()));
+        drop(core.group.spawn_essential("raft-heartbeats", heartbeats.run()));
         let log_time = propose_ticks(
             self.node_id,
             raft,
@@ -326,7 +328,7 @@ impl CoreFactory {
             ticks,
         );
         if !self.shared.is_attached() {
-            drop(core.group.spawn(log_time));
+            drop(core.group.spawn_essential("raft-log-time", log_time));
         }
     }
 }

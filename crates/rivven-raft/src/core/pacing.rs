@@ -154,7 +154,11 @@ impl Drop for Admitted {
         drop(metrics);
         if !backlog.written.is_empty() && !std::mem::replace(&mut backlog.is_followed, true) {
             drop(backlog);
-            drop(pacing.tasks.spawn(Arc::clone(pacing).follow()));
+            drop(
+                pacing
+                    .tasks
+                    .spawn_essential("raft-pacing", Arc::clone(pacing).follow()),
+            );
         }
     }
 }

@@ -64,7 +64,7 @@ impl Rounds {
         drop(
             scope
                 .group()
-                .spawn(async move { own.run(run(raft, waiting)).await }),
+                .spawn_essential("raft-proposals", async move { own.run(run(raft, waiting)).await }),
         );
         Self(queue)
     }

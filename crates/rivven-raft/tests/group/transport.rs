@@ -136,11 +136,29 @@ impl Network for WithSocket {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_with_a_socket_needs_a_directory_or_says_that_it_has_none() {
+    let end = (Transport::new(WithSocket(identity(1))), Router::new());
+    assert_eq!(on(&end).start().await.unwrap_err().code(), "no-data-dir");
+    on(&end).in_memory().start().await.unwrap().shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_stops_with_the_cause_if_one_of_its_tasks_panics() {
+    let end = end(&MemoryNetwork::new(), identity(1));
+    let node = on(&end).start().await.unwrap();
+    end.1.lifecycle().supervisor().plant_panic("raft-restarts");
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let cause = node.status().stopped.unwrap();
+    assert_eq!(cause, "the task `raft-restarts` has panicked: planted");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_join_over_sockets_needs_an_address() {
     let end = (Transport::new(WithSocket(identity(2))), Router::new());
     let refused = on(&end).joining(JoinAs::new()).start().await.unwrap_err();
     assert_eq!(refused.code(), "join-without-address");
     let node = on(&end)
+        .in_memory()
         .joining(JoinAs::new().addr(addr(2)))
         .start()
         .await

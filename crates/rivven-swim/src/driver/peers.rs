@@ -64,7 +64,7 @@ fn print(peers: &BTreeSet<SocketAddr>) -> String {
 /// Updates the file periodically until the task group ends.
 pub(super) fn keep(tasks: &TaskGroup, shared: Arc<Shared>, path: PathBuf) {
     let group = tasks.clone();
-    tasks.spawn(async move {
+    tasks.spawn_loop("gossip-peers-file", async move {
         let mut written = BTreeSet::new();
         loop {
             tokio::time::sleep(INTERVAL).await;

@@ -64,17 +64,21 @@ pub(super) fn start(tasks: &TaskGroup, shared: &Arc<Shared>, known: KnownAddrs, 
     for (index, peer) in names {
         let shared = Arc::clone(shared);
         let table = Arc::clone(&table);
-        tasks.spawn(keep_looking_up(peer, look_up, move |found| {
-            publish(&shared, &table, index, found)
-        }));
+        tasks.spawn_loop(
+            "gossip-lookup",
+            keep_looking_up(peer, look_up, move |found| publish(&shared, &table, index, found)),
+        );
     }
     if let Some(name) = advertise.filter(|addr| addr.as_socket_addr().is_none()) {
         let shared = Arc::clone(shared);
-        tasks.spawn(keep_looking_up(name, look_up, move |found| {
-            if let Some(addr) = found.first() {
-                shared.command(Command::Advertise(with_port(*addr, port)));
-            }
-        }));
+        tasks.spawn_loop(
+            "gossip-lookup",
+            keep_looking_up(name, look_up, move |found| {
+                if let Some(addr) = found.first() {
+                    shared.command(Command::Advertise(with_port(*addr, port)));
+                }
+            }),
+        );
     }
 }
 

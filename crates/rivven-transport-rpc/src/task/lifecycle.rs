@@ -7,6 +7,8 @@ use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use tokio::{sync::watch, time::timeout};
 
+use super::supervisor::{Supervisor, TaskFailure};
+
 /// Default of [`Lifecycle::finish_time`].
 const FINISH_TIME: Duration = Duration::from_secs(5);
 
@@ -43,6 +45,7 @@ struct Shared {
     state: watch::Sender<State>,
     /// All work with a lower number is cut. Separate from `state`, so that the end of one call wakes no other call.
     cut_below: watch::Sender<u64>,
+    supervisor: Supervisor,
 }
 
 struct State {
@@ -120,6 +123,20 @@ impl Lifecycle {
         self.0
             .state
             .send_modify(|state| state.finish_time = time.min(MAX_FINISH_TIME));
+    }
+
+    /// Waits until a task has failed that the node cannot work without. A `Cluster` then fails its liveness checks, and
+    /// stops as in a crash. End the program, or start the node again.
+    ///
+    /// Cancel safety: a dropped future has no effect.
+    pub async fn failed(&self) -> TaskFailure {
+        self.0.supervisor.failed().await
+    }
+
+    /// Record of the essential tasks of the node.
+    #[must_use]
+    pub fn supervisor(&self) -> &Supervisor {
+        &self.0.supervisor
     }
 
     pub(crate) fn accepts(&self, kind: Intake) -> bool {

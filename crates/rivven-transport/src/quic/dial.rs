@@ -39,7 +39,7 @@ use crate::{
 pub(super) fn keep_connected(shared: &Arc<Shared>, peer: &Arc<Peer>, purpose: Purpose) {
     if peer.route(purpose).start() {
         let supervising = supervise(Arc::clone(shared), Arc::clone(peer), purpose);
-        shared.tasks.spawn(supervising);
+        shared.tasks.spawn_essential("dialler", supervising);
     }
 }
 
@@ -170,7 +170,7 @@ pub(super) async fn adopt(
     let outbound = Outbound::new(connection, streams, own, mem::take(&mut dialled.early_answers));
     peer.route(purpose).replace(&outbound);
     let running = run(outbound, Arc::clone(peer), purpose, dialled, Arc::clone(shared));
-    shared.tasks.spawn(running);
+    shared.tasks.spawn_essential("peer-connection", running);
     Ok(())
 }
 

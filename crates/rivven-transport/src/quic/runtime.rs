@@ -10,7 +10,7 @@ use std::{
 };
 
 use quinn::Endpoint;
-use rivven_transport_rpc::{TaskGroup, internal::Ticks};
+use rivven_transport_rpc::{Lifecycle, TaskGroup, internal::Ticks};
 use rivven_types::internal::lock;
 use tokio::{
     runtime::{Builder, Handle, Runtime},
@@ -89,13 +89,22 @@ impl IoRuntime {
     }
 
     /// Runtime for packets: that of the user, or else that of the `callers` with a standby on this thread.
-    pub(super) fn drivers(&self, callers: &Handle, ticks: Ticks, quiet_interval: Duration) -> CallersRuntime {
+    pub(super) fn drivers(
+        &self,
+        callers: &Handle,
+        node: &Lifecycle,
+        ticks: Ticks,
+        quiet_interval: Duration,
+    ) -> CallersRuntime {
         if lock(&self.own).is_none() {
             return CallersRuntime::new(self.handle.clone(), None);
         }
         let standby = Standby::new(self.handle.clone());
-        self.standby
-            .spawn(standby::watch(Arc::clone(&standby), ticks, quiet_interval));
+        let tasks = self.standby.clone().supervised_by(node);
+        tasks.spawn_loop(
+            "quic-standby",
+            standby::watch(Arc::clone(&standby), ticks, quiet_interval),
+        );
         CallersRuntime::new(callers.clone(), Some(standby))
     }
 

@@ -71,7 +71,7 @@ pub(crate) fn watch_servers(
     };
     let mut all = raft.server_metrics();
     let (sender, receiver) = TokioWatch::channel(read(&mut all));
-    drop(group.spawn(async move {
+    drop(group.spawn_essential("raft-server-metrics", async move {
         while all.changed().await.is_ok() {
             sender.send_if_different(read(&mut all));
         }

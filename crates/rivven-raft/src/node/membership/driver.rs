@@ -118,14 +118,16 @@ impl Driver {
             return driver;
         }
         let tasks = factory.scope.group();
-        drop(tasks.spawn(Arc::clone(&driver).run()));
+        drop(tasks.spawn_essential("raft-membership", Arc::clone(&driver).run()));
         let sender_check = Arc::clone(&driver.sender_check);
-        drop(tasks.spawn(sync_deny_list(
-            driver.node_id,
-            sender_check,
-            driver.transport.clone(),
-        )));
-        drop(tasks.spawn(stop_core_once_removed(Arc::clone(core), Arc::clone(source))));
+        drop(tasks.spawn_essential(
+            "raft-deny-list",
+            sync_deny_list(driver.node_id, sender_check, driver.transport.clone()),
+        ));
+        drop(tasks.spawn_essential(
+            "raft-removal",
+            stop_core_once_removed(Arc::clone(core), Arc::clone(source)),
+        ));
         driver
     }
 

@@ -20,7 +20,7 @@ const GIVE_UP_LEASES: u32 = 8;
 
 pub(crate) fn limit_hand_over(core: CoreHandle, to: NodeId) {
     let group = core.scope.group().clone();
-    drop(group.spawn(step_down_if_not_replaced(core, to)));
+    drop(group.spawn_essential("raft-step-down", step_down_if_not_replaced(core, to)));
 }
 
 /// Ends the term of a leader whose hand-over to `to` has started no election.

@@ -50,7 +50,7 @@ pub(crate) fn start_election_timer(core: &Core, node_id: NodeId, timing: Timing,
         timing,
         ticks,
     };
-    drop(core.group.spawn(timer.run()));
+    drop(core.group.spawn_essential("raft-election-timer", timer.run()));
 }
 
 /// Task beside a core.
