@@ -20,13 +20,12 @@ use std::{
 
 use rivven_cluster::{
     Cluster, ClusterConfig, ProblemKind, StartError, WeakCluster,
-    advice::shell_quoted,
     lifecycle::{BackupKind, BackupNote, BackupSeries},
     services::{Service, ServiceBudget, ServiceFinding, ServiceReport},
     unix_ms,
 };
 use rivven_log::LogError;
-use rivven_types::internal::lock;
+use rivven_types::internal::{ShellCommand, lock};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -83,7 +82,9 @@ pub fn schedule(cluster: &Cluster, config: &ClusterConfig) -> Result<(), StartEr
         let failures = Arc::clone(&failures);
         let finding = |message| ServiceFinding::of(ProblemKind::BackupCopyFailed, message);
         let report = move |failure: Option<String>| *lock(&failures.copy) = failure.map(finding);
-        cluster.tasks().spawn(copier.run(saved, report));
+        cluster
+            .tasks()
+            .spawn_loop("backup-copy", copier.run(saved, report));
     }
     let schedule = Schedule {
         dir: BackupSeries::new(&dir, cluster_id, node).records_dir(),
@@ -96,7 +97,7 @@ pub fn schedule(cluster: &Cluster, config: &ClusterConfig) -> Result<(), StartEr
         failures,
         saves,
     };
-    cluster.tasks().spawn(schedule.run());
+    cluster.tasks().spawn_loop("backup-records", schedule.run());
     Ok(())
 }
 
@@ -230,7 +231,11 @@ fn finding(error: &ArchiveError, keys: KeysBackup) -> Option<ServiceFinding> {
             finding.command = Some("rivven-node config check FILE".to_owned());
         }
         ArchiveError::Log { topic, .. } | ArchiveError::Changed { topic, .. } => {
-            finding.command = Some(format!("rivven-node topic describe {}", shell_quoted(topic)));
+            finding.command = Some(
+                ShellCommand::new("rivven-node topic describe")
+                    .operand(topic)
+                    .to_string(),
+            );
         }
         _ => {}
     }

@@ -276,8 +276,10 @@ impl DutySource {
             );
             let raft = Arc::clone(&self.raft);
             let context = Arc::clone(&self.context);
-            self.tasks
-                .spawn(recorder::run(raft, context, Arc::clone(&assignments)));
+            self.tasks.spawn_loop(
+                "replica-conditions",
+                recorder::run(raft, context, Arc::clone(&assignments)),
+            );
             assignments
         })
     }

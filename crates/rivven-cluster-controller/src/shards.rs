@@ -112,8 +112,10 @@ impl DutySource {
         let program = Arc::new(owner);
         let owner = Arc::new(Owner::new(Arc::clone(&status), self));
         let duties = self.shard_duties(status.name.clone());
-        self.tasks.spawn(Arc::clone(&owner).run(program, duties));
-        self.tasks.spawn(offer::run(Arc::clone(self), kv, status));
+        self.tasks
+            .spawn_essential("shard-duties", Arc::clone(&owner).run(program, duties));
+        self.tasks
+            .spawn_essential("shard-offer", offer::run(Arc::clone(self), kv, status));
         nested::serve(&router, self);
         let service = Arc::clone(&self.shards);
         Ok(Shards {

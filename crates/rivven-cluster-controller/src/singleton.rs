@@ -11,6 +11,7 @@ mod record;
 mod tests;
 
 use std::{
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     pin::pin,
     sync::{
         Arc,
@@ -162,7 +163,7 @@ pub fn offer(host: JobHost, name: String, job: Job) -> Result<Singleton, LockErr
         host,
         job,
     };
-    let task = tasks.spawn(runner.run());
+    let task = tasks.spawn_essential("singleton", runner.run());
     Ok(Singleton { stop, task })
 }
 
@@ -304,7 +305,10 @@ impl JobRunner {
         let held = run.held.clone();
         let node_id = self.me.start.node;
         tracing::info!(target: LOG_TARGET, node_id, key = self.key, token, "a singleton starts here");
-        let mut job = self.host.tasks.spawn((self.job)(run));
+        // A panic before the job's first `await` belongs to the job too.
+        let job = catch_unwind(AssertUnwindSafe(|| (self.job)(run)));
+        let job = async { job.unwrap_or_else(|panic| resume_unwind(panic)).await };
+        let mut job = self.host.tasks.spawn(job);
         let mut lost = pin!(async {
             tokio::select! {
                 () = self.renew(token, asked, &holder) => {}

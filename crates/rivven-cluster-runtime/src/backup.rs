@@ -23,21 +23,16 @@ pub async fn run(
     tasks: TaskGroup,
 ) {
     if let Some(config) = context.config.backup.clone() {
-        tasks.spawn(watch::probe_volume(
-            Arc::clone(&context),
-            kv.clone(),
-            tasks.clone(),
-        ));
+        tasks.spawn_loop(
+            "backup-volume",
+            watch::probe_volume(Arc::clone(&context), kv.clone(), tasks.clone()),
+        );
         let raft = Arc::clone(&raft);
         let context = Arc::clone(&context);
-        tasks.spawn(schedule::run(
-            raft,
-            context,
-            kv.clone(),
-            config,
-            published,
-            tasks.clone(),
-        ));
+        tasks.spawn_loop(
+            "backup-schedule",
+            schedule::run(raft, context, kv.clone(), config, published, tasks.clone()),
+        );
     }
     watch::run(&raft, &context, &kv).await;
 }

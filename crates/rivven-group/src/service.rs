@@ -52,9 +52,10 @@ pub fn serve(cluster: &Cluster) -> Result<Singleton, LockError> {
             Arc::clone(&handler).handle(request, rights, caller.peer.node, caller.deadline)
         });
     let partitions = cluster.partitions();
-    cluster
-        .tasks()
-        .spawn(report::run(Arc::clone(&service), partitions.clone()));
+    cluster.tasks().spawn_loop(
+        "group-report",
+        report::run(Arc::clone(&service), partitions.clone()),
+    );
     cluster.singleton(SINGLETON, move |run| {
         writer::coordinate(Arc::clone(&service), partitions.clone(), run)
     })

@@ -46,11 +46,11 @@ impl Replica {
         let replica = Arc::new(Self::new(local, state.opener, state.program, pace));
         let tasks = &replica.local.node.tasks;
         let (compare, comparisons) = mpsc::channel(1);
-        tasks.spawn(apply::run(Arc::clone(&replica), compare));
-        tasks.spawn(compare::run(Arc::clone(&replica), comparisons));
-        tasks.spawn(lead::run(Arc::clone(&replica), state.effects));
+        tasks.spawn_loop("state-apply", apply::run(Arc::clone(&replica), compare));
+        tasks.spawn_loop("state-compare", compare::run(Arc::clone(&replica), comparisons));
+        tasks.spawn_loop("state-lead", lead::run(Arc::clone(&replica), state.effects));
         let this = Arc::clone(&replica);
-        tasks.spawn(async move {
+        tasks.spawn_loop("state-group", async move {
             tokio::join!(
                 this.group.run(),
                 founding::run(&this.local),

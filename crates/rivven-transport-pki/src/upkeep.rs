@@ -11,9 +11,9 @@ use crate::{
 /// Starts a task that warns the operator when the certificate is overdue for renewal. If the identity was loaded from
 /// files, also starts a task that reloads the files when they change.
 pub fn spawn_upkeep(identity: &IdentityWatch, tasks: &TaskGroup) {
-    tasks.spawn(remind(identity.clone()));
+    tasks.spawn_loop("certificate-reminder", remind(identity.clone()));
     if identity.has_files() {
-        tasks.spawn(follow_files(tasks.clone(), identity.clone()));
+        tasks.spawn_loop("certificate-files", follow_files(tasks.clone(), identity.clone()));
     }
 }
 

@@ -20,6 +20,7 @@ pub use crate::{
     task::{
         clock::{now_s, simulate as simulate_clock, unix_ms},
         lifecycle::Phases,
+        logger::forward_to_program,
         ticks::Ticks,
     },
 };

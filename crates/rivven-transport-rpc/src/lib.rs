@@ -42,6 +42,7 @@ pub use stream::{
 pub use task::{
     TaskGroup,
     lifecycle::{Lifecycle, Work},
+    supervisor::{Supervisor, TaskFailure},
 };
 pub use udp::{bind_udp, connect_udp, connect_udp_from, plain_addr};
 

@@ -47,14 +47,17 @@ impl Assignments {
         let me = context.start();
         let (reports, asked) = mpsc::channel(report::MAX_WAITING);
         let lease = Arc::new(Lease::new());
-        tasks.spawn(lease::renew(
-            Arc::clone(raft),
-            Arc::clone(published),
-            Arc::clone(peers),
-            Arc::clone(&lease),
-            me.node,
-        ));
-        tasks.spawn(report::run(Arc::clone(raft), me, asked));
+        tasks.spawn_loop(
+            "partition-lease",
+            lease::renew(
+                Arc::clone(raft),
+                Arc::clone(published),
+                Arc::clone(peers),
+                Arc::clone(&lease),
+                me.node,
+            ),
+        );
+        tasks.spawn_loop("replica-reports", report::run(Arc::clone(raft), me, asked));
         Arc::new(Self {
             me,
             lease,

@@ -63,7 +63,8 @@ pub(super) fn send_together(node: &Arc<Node>, mut due: Vec<Due>) {
 /// Lets `push` add to the queue of `peer`, and starts one further task for that queue if the limit allows it.
 fn queue_live(node: &Arc<Node>, peer: NodeId, push: impl FnOnce(&mut VecDeque<Due>)) {
     if enqueue(&node.live, peer, MAX_LIVE_CALLS, push) {
-        node.tasks.spawn(send_live(Arc::clone(node), peer));
+        node.tasks
+            .spawn_essential("records-send", send_live(Arc::clone(node), peer));
     }
 }
 
@@ -132,7 +133,8 @@ fn queue_stored(node: &Arc<Node>, due: &Due, order: Order, is_awaited: bool) {
         MAX_CATCH_UP_CALLS,
         |queue| queue.push_back(work),
     ) {
-        node.tasks.spawn(send_stored(Arc::clone(node), peer, is_awaited));
+        node.tasks
+            .spawn_essential("records-send", send_stored(Arc::clone(node), peer, is_awaited));
     }
 }
 

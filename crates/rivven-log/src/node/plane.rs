@@ -122,8 +122,10 @@ impl Log {
                 .get_or_insert_with(|| Leading::new(lead.clone(), core));
             let of = Arc::clone(replica);
             let wake = Arc::clone(&leading.wake);
-            node.tasks
-                .spawn(supervisor::supervise(Arc::clone(node), of, lead, wake));
+            node.tasks.spawn_essential(
+                "records-leader",
+                supervisor::supervise(Arc::clone(node), of, lead, wake),
+            );
             Some(())
         };
         node.exclusively_untimed(&replica, work).await?
@@ -207,12 +209,20 @@ impl DataPlane for Log {
         overruled::serve(&cluster.router(), node);
         // Register these methods last. Other nodes take them as proof that the methods above are served too.
         serve::register(&cluster.router(), node);
-        node.tasks.spawn(holes::run(Arc::clone(node)));
-        node.tasks.spawn(supervisor::watch_assignments(Arc::clone(node)));
-        node.tasks.spawn(upkeep::run(Arc::clone(node)));
-        node.tasks.spawn(rounds::flush(Arc::clone(node)));
-        node.tasks.spawn(upkeep::await_level(Arc::clone(node)));
-        node.tasks.spawn(scrub::run(Arc::clone(node)));
+        node.tasks
+            .spawn_loop("records-holes", holes::run(Arc::clone(node)));
+        node.tasks.spawn_loop(
+            "records-assignments",
+            supervisor::watch_assignments(Arc::clone(node)),
+        );
+        node.tasks
+            .spawn_loop("records-upkeep", upkeep::run(Arc::clone(node)));
+        node.tasks
+            .spawn_loop("records-flush", rounds::flush(Arc::clone(node)));
+        node.tasks
+            .spawn_essential("records-level", upkeep::await_level(Arc::clone(node)));
+        node.tasks
+            .spawn_essential("records-scrub", scrub::run(Arc::clone(node)));
     }
 
     async fn lead(&self, lead: &Lead) {

@@ -61,8 +61,10 @@ pub(super) fn schedule(node: &Arc<Node>, replica: &Arc<Replica>) {
         return;
     }
     if !(node.has_level() && node.replicas.store.shares_syncs()) {
-        node.tasks
-            .spawn(alone(Arc::clone(node), Arc::clone(replica), false));
+        node.tasks.spawn_essential(
+            "records-write",
+            alone(Arc::clone(node), Arc::clone(replica), false),
+        );
         return;
     }
     let mut rounds = lock(&node.rounds);
@@ -70,7 +72,7 @@ pub(super) fn schedule(node: &Arc<Node>, replica: &Arc<Replica>) {
     if !rounds.is_running {
         rounds.is_running = true;
         drop(rounds);
-        node.tasks.spawn(run(Arc::clone(node)));
+        node.tasks.spawn_essential("records-write", run(Arc::clone(node)));
     }
 }
 
@@ -93,7 +95,7 @@ async fn run(node: Arc<Node>) {
             .await
             .is_err()
         {
-            node.tasks.spawn(round);
+            node.tasks.spawn_essential("records-write", round);
         }
     }
 }
@@ -104,8 +106,10 @@ async fn shared(node: Arc<Node>, mut replicas: Vec<Arc<Replica>>) {
     replicas.retain(|replica| {
         let waiting = Waiting::at(&lock(&replica.state));
         if waiting.bytes >= LARGE_BYTES {
-            node.tasks
-                .spawn(alone(Arc::clone(&node), Arc::clone(replica), false));
+            node.tasks.spawn_essential(
+                "records-write",
+                alone(Arc::clone(&node), Arc::clone(replica), false),
+            );
             return false;
         }
         (bytes, has_appends) = (bytes + waiting.bytes, has_appends || waiting.has_appends);
@@ -122,8 +126,10 @@ async fn shared(node: Arc<Node>, mut replicas: Vec<Arc<Replica>>) {
         // A read or the periodic upkeep holds the lock of this replica. Give the replica a round of its own, so that it
         // does not delay the other replicas.
         Err(_) => {
-            node.tasks
-                .spawn(alone(Arc::clone(&node), Arc::clone(replica), is_shared));
+            node.tasks.spawn_essential(
+                "records-write",
+                alone(Arc::clone(&node), Arc::clone(replica), is_shared),
+            );
             false
         }
     });

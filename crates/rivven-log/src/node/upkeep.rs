@@ -62,7 +62,7 @@ impl Review {
     /// Starts `check` and waits for it, up to the stall limit. Does nothing if the previous check still runs.
     async fn run(&mut self, node: &Node, check: impl Future<Output = ()> + Send + 'static) {
         if self.0.as_ref().is_none_or(JoinHandle::is_finished) {
-            let running = self.0.insert(node.tasks.spawn(check));
+            let running = self.0.insert(node.tasks.spawn_essential("records-check", check));
             drop(timeout(node.options.stall_limit, running).await);
         }
     }
@@ -78,7 +78,8 @@ pub(super) async fn await_level(node: Arc<Node>) {
 pub(super) async fn run(node: Arc<Node>) {
     let [mut files, mut set_aside, mut space] = <[Review; 3]>::default();
     let report = Arc::new(Mutex::new(first_report(&node).await));
-    node.tasks.spawn(erase::run(Arc::clone(&node)));
+    node.tasks
+        .spawn_loop("records-erase", erase::run(Arc::clone(&node)));
     loop {
         space
             .run(&node, review_space(Arc::clone(&node), Arc::clone(&report)))

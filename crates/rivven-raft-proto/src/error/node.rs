@@ -78,6 +78,12 @@ pub enum StartError {
     /// The node is to join over a transport with sockets, but has no address at which the other members reach it.
     #[error("a node that joins over a transport needs an address; set it with `JoinAs::addr`")]
     NoAddress,
+    /// The node has a transport with sockets, but no data directory, so a restart would lose acknowledged commands.
+    #[error(
+        "a node on a network needs a data directory; set it with `RaftBuilder::data_dir`, or accept the loss of all \
+         data at a restart with `RaftBuilder::in_memory`"
+    )]
+    NoDataDir,
     /// The log or the snapshots of the data directory could not be opened or read.
     #[error("cannot open the data directory: {cause}")]
     Storage {
@@ -115,6 +121,7 @@ impl StartError {
             Self::IdentityMismatch { .. } | Self::TransportOfOtherInstance { .. } => "identity-mismatch",
             Self::TransportInUse => "transport-in-use",
             Self::NoAddress => "join-without-address",
+            Self::NoDataDir => "no-data-dir",
             Self::Storage { code, .. } => code,
             Self::NoSnapshot { .. } => "snapshot-missing",
             Self::Core { .. } => "core-not-started",

@@ -54,7 +54,10 @@ impl FreeSpace {
         let mut known = lock(&self.known);
         if !known.is_measuring {
             known.is_measuring = true;
-            tasks.spawn(Arc::clone(self).measure_until_there_is_room(tasks.clone()));
+            tasks.spawn_essential(
+                "state-free-space",
+                Arc::clone(self).measure_until_there_is_room(tasks.clone()),
+            );
         }
         known.shortage.clone()
     }

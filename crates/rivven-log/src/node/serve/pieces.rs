@@ -88,7 +88,8 @@ fn copy(node: &Arc<Node>, map: &PartitionMap, addressed: Addressed) -> oneshot::
     if only_extends {
         queue(node, &replica, arrived);
     } else if !replica.is_copying.swap(true, Ordering::AcqRel) {
-        node.tasks.spawn(prepare(Arc::clone(node), replica, arrived));
+        node.tasks
+            .spawn_essential("records-prepare", prepare(Arc::clone(node), replica, arrived));
     }
     answered
 }
