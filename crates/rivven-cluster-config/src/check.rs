@@ -3,6 +3,7 @@
 mod addresses;
 mod audit;
 pub(super) mod node_id;
+pub(super) mod paths;
 
 use super::{
     error::{ConfigError, ConfigErrorKind},

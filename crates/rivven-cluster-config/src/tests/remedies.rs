@@ -151,3 +151,27 @@ fn a_second_document_is_refused_in_plain_words() {
         assert_eq!(verdict(one).unwrap().node_id, 1, "{one:?}");
     }
 }
+
+#[test]
+fn no_path_begins_with_a_tilde() {
+    for key in [
+        "DATA_DIR",
+        "TLS_DIR",
+        "TLS__ISSUER__CA_KEY",
+        "RECORDS__DIR",
+        "BACKUP__DIR",
+        "BACKUP__COPY_PROGRAM",
+        "AUDIT__FILE",
+    ] {
+        for path in ["~", "~/x", "~ann/x"] {
+            let error = with_variable(key, path).unwrap_err().to_string();
+            assert!(
+                error.contains("only a shell expands `~`"),
+                "{key}={path}: {error}"
+            );
+        }
+    }
+    with_variable("DATA_DIR", "./~/x").unwrap();
+    let refused = ClusterConfig::dev_cluster("~/x", 1).unwrap_err();
+    assert_eq!(refused.kind(), std::io::ErrorKind::InvalidInput);
+}

@@ -11,6 +11,7 @@ use rivven_transport::{
     identity::{Access, KeyGrant, NodeIdentity, SanTemplate},
     internal::IdentityDetails as _,
 };
+use rivven_types::internal::{ShellCommand, shell_option};
 use serde::Serialize;
 
 pub(crate) use self::file::{Context, Contexts};
@@ -181,7 +182,9 @@ fn set(mut contexts: Contexts, args: SetArgs, out: &mut Output) -> Result<(), Fa
     out.line(format_args!("saved {name} in {}", path.display()));
     if !is_current {
         out.line(format_args!(
-            "use it with --context {name}, or by default after `rivven-node context use {name}`"
+            "use it with {}, or by default after `{}`",
+            shell_option("--context", &name),
+            ShellCommand::new("rivven-node context use").operand(&name)
         ));
     }
     Ok(())
@@ -189,7 +192,8 @@ fn set(mut contexts: Contexts, args: SetArgs, out: &mut Output) -> Result<(), Fa
 
 fn incomplete(name: &str) -> Failure {
     let message = format!(
-        "a new context needs servers and a certificate; write `rivven-node context set {name} --server ADDR --tls-dir DIR`"
+        "a new context needs servers and a certificate; write `{}`",
+        file::set_command(name)
     );
     Failure::usage("context-incomplete", message)
 }

@@ -82,3 +82,18 @@ fn every_command_is_tried_with_a_dev_node_or_asks_no_cluster() {
     }
     assert_eq!(lines.len(), paths.len(), "a line is repeated, or has no command");
 }
+
+#[test]
+fn a_path_that_begins_with_a_tilde_is_refused() {
+    let parse =
+        |words: &str| super::typed::with_checked_paths(Cli::command()).try_get_matches_from(words.split(' '));
+    for words in [
+        "x run --dev --data-dir=PATH",
+        "x cert init --nodes 1 --out=PATH",
+        "x snapshot save PATH",
+    ] {
+        parse(&words.replace("PATH", "./~/x")).unwrap();
+        let error = parse(&words.replace("PATH", "~/x")).unwrap_err().to_string();
+        assert!(error.contains("only a shell expands `~`"), "{words}: {error}");
+    }
+}

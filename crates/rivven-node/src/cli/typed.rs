@@ -7,8 +7,12 @@ use std::{
     str::FromStr,
 };
 
-use clap::Command;
+use clap::{
+    Command,
+    builder::{PathBufValueParser, TypedValueParser as _, ValueParser},
+};
 use encoding_rs::{Encoding, UTF_8};
+use rivven_cluster::configuration::check_no_tilde;
 
 /// Lets every argument of `command` and its subcommands take a negative number, which would otherwise be a flag.
 pub(crate) fn with_negative_numbers(command: Command) -> Command {
@@ -18,6 +22,19 @@ pub(crate) fn with_negative_numbers(command: Command) -> Command {
             false => arg,
         })
         .mut_subcommands(with_negative_numbers)
+}
+
+/// Makes every path of `command` and its subcommands refuse a leading `~`, which shells keep in `--data-dir=~/x`.
+pub(crate) fn with_checked_paths(command: Command) -> Command {
+    let checked = PathBufValueParser::new().try_map(|path| check_no_tilde(&path).map(|()| path));
+    command
+        .mut_args(
+            |arg| match arg.get_value_parser().type_id() == ValueParser::path_buf().type_id() {
+                true => arg.value_parser(checked.clone()),
+                false => arg,
+            },
+        )
+        .mut_subcommands(with_checked_paths)
 }
 
 /// Whether a command line that cannot be parsed contains `-o json`. The parser stops at the first mistake.

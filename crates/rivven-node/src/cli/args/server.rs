@@ -171,11 +171,21 @@ impl Environment {
         let carrier = set(CARRIER_VARIABLE).map(|name| name.trim().parse()).transpose();
         let carrier =
             carrier.map_err(|error| Failure::usage("bad-server", format!("{CARRIER_VARIABLE}: {error}")))?;
+        let tls_dir = set(TLS_DIR_VARIABLE).map(PathBuf::from);
+        if let Some(Err(help)) = tls_dir
+            .as_deref()
+            .map(rivven_cluster::configuration::check_no_tilde)
+        {
+            return Err(Failure::usage(
+                "no-certificate",
+                format!("{TLS_DIR_VARIABLE}: {help}"),
+            ));
+        }
         Ok(Self {
             stated: Stated {
                 servers: servers.collect::<Result<_, _>>()?,
                 context: None,
-                tls_dir: set(TLS_DIR_VARIABLE).map(PathBuf::from),
+                tls_dir,
                 name_template: None,
                 carrier,
             },

@@ -6,8 +6,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_cluster::{PeerAddr, disk};
+use rivven_cluster::{PeerAddr, configuration::check_no_tilde, disk};
 use rivven_transport::{Carrier, identity::SanTemplate};
+use rivven_types::internal::ShellCommand;
 use serde::Deserialize;
 
 use crate::cli::{
@@ -65,6 +66,8 @@ impl Contexts {
                 .map(PathBuf::from)
         };
         if let Some(path) = variable(FILE_VARIABLE) {
+            check_no_tilde(&path)
+                .map_err(|help| Failure::usage("bad-contexts", format!("{FILE_VARIABLE}: {help}")))?;
             return Ok(path);
         }
         // A relative path in XDG_CONFIG_HOME is ignored (XDG Base Directory Specification).
@@ -83,8 +86,11 @@ impl Contexts {
     /// Reads the file. Without one, there are no contexts.
     pub(crate) fn load() -> Result<Self, Failure> {
         // A service without a home directory has no contexts.
-        let Ok(path) = Self::path() else {
-            return Ok(Self::default());
+        let path = match Self::path() {
+            Err(_) if env::var_os(FILE_VARIABLE).is_none_or(|named| named.is_empty()) => {
+                return Ok(Self::default());
+            }
+            path => path?,
         };
         match fs::File::open(&path).and_then(|file| read_text(file, MAX_BYTES)) {
             Ok(text) => Self::parse(&text, &path),
@@ -108,6 +114,7 @@ impl Contexts {
             let servers = servers.collect::<Result<_, _>>();
             let template = context.name_template.map(|template| template.parse()).transpose();
             let carrier = context.carrier.map(|carrier| carrier.parse()).transpose();
+            check_no_tilde(&context.tls_dir).map_err(|help| wrong("tls_dir", &help))?;
             let context = Context {
                 servers: servers.map_err(|error| wrong("servers", &error))?,
                 tls_dir: home.join(context.tls_dir),
@@ -131,8 +138,8 @@ impl Contexts {
                 known => format!("saved are {}", known.join(", ")),
             };
             let message = format!(
-                "there is no context {name}: {known}; save it with `rivven-node context set {name} --server ADDR \
-                 --tls-dir DIR`"
+                "there is no context {name}: {known}; save it with `{}`",
+                set_command(name)
             );
             Failure::usage("unknown-context", message)
         })
@@ -185,6 +192,12 @@ impl fmt::Display for Contexts {
     }
 }
 
+/// Command that saves the context `name`.
+pub(super) fn set_command(name: &str) -> ShellCommand {
+    let command = ShellCommand::new("rivven-node context set").operand(name);
+    command.words("--server ADDR --tls-dir DIR")
+}
+
 fn unusable(path: &Path, error: &dyn fmt::Display) -> Failure {
     let message = format!(
         "cannot use the contexts in {}: {error}; correct the file, or delete it and save the contexts again",
@@ -196,6 +209,13 @@ fn unusable(path: &Path, error: &dyn fmt::Display) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_directory_that_begins_with_a_tilde_is_refused() {
+        let text = "contexts: { a: { servers: [], tls_dir: ~/certs } }";
+        let error = Contexts::parse(text, "file".as_ref()).unwrap_err().to_string();
+        assert!(error.contains("only a shell expands `~`"), "{error}");
+    }
 
     #[test]
     fn a_saved_file_is_read_as_it_was() {
