@@ -185,6 +185,7 @@ impl CheckedConfig {
         let full = effective(config);
         node_id::check(&check, &full)?;
         check.names()?;
+        check.paths()?;
         let provider = check.provider()?;
         let name_template = check.name_template()?;
         check.addresses()?;

@@ -172,7 +172,7 @@ pub mod configuration {
     pub use rivven_cluster_config::{
         AdminSection, Admit, AnonymousAccess, ApiAccessSection, AuditSection, AuditTarget, BackupSection,
         ConfigError, ConfigErrorKind, Found, FoundingSection, GossipSection, IssuerSection, MAX_CONFIG_BYTES,
-        PartitioningSection, Profile, RaftSection, RecordsSection, Renewal, TlsSection,
+        PartitioningSection, Profile, RaftSection, RecordsSection, Renewal, TlsSection, check_no_tilde,
     };
 }
 
@@ -187,7 +187,7 @@ pub mod lifecycle {
         SavedBackup,
     };
     pub use rivven_raft::{Fabric, FeatureLevels, FeatureView, FinalizeError};
-    pub use rivven_transport::{Lifecycle, Work};
+    pub use rivven_transport::{Lifecycle, TaskFailure, Work};
 }
 
 /// Protocols of your own in the status, the backups and the shutdown of a node, through [`Cluster::add_service`].
