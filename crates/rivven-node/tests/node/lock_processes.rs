@@ -114,6 +114,32 @@ async fn workers_end_before_the_lock_is_free() {
     a_suspended_contender_queues_again(&laptop).await;
 }
 
+#[tokio::test]
+async fn workers_end_before_the_next_holder_although_a_process_of_lock_is_killed_or_stopped() {
+    let harness = cluster(1).await;
+    let laptop = Laptop::of(&harness);
+    for (signal, hits_keeper) in [
+        (Signal::SIGKILL, false),
+        (Signal::SIGSTOP, false),
+        (Signal::SIGKILL, true),
+    ] {
+        let script = format!("trap '' TERM; echo $PPID; echo $$; {WORKER}; exec sleep 600");
+        let mut lock = Running::script(&laptop, "lock a --ttl 4s", &script);
+        let [keeper, command, worker] = [(); 3].map(|()| lock.worker());
+        match hits_keeper {
+            true => kill(Pid::from_raw(keeper), signal).unwrap(),
+            false => lock.signal(signal),
+        }
+        let alone = format!("test ! -e /proc/{command} && test ! -e /proc/{worker}");
+        let next = Running::script(&laptop, "lock a", &alone).exit_code();
+        lock.signal(Signal::SIGCONT);
+        assert_ne!(lock.exit_code(), Some(0));
+        assert_eq!(next, Some(0), "{signal}, to the keeper: {hits_keeper}");
+    }
+    let mut outlasting = Running::script(&laptop, "lock a --ttl 3s", "sleep 4; echo 7");
+    assert_eq!((outlasting.worker(), outlasting.exit_code()), (7, Some(0)));
+}
+
 fn workers_end_although_nobody_reads_the_errors(laptop: &Laptop) {
     let script = format!("{WORKER}; cat /dev/zero >&2 & read line");
     let mut command = laptop.as_holder("client-app", "lock a");
@@ -158,7 +184,7 @@ fn a_worker_that_proc_hides_keeps_the_lock(laptop: &Laptop) {
 }
 
 fn nohup_protects_a_command(laptop: &Laptop) {
-    let script = "kill -HUP $PPID $$; sleep 0.3; exit 7";
+    let script = "kill -HUP $(cut -d' ' -f4 /proc/$PPID/stat) $PPID $$; sleep 0.3; exit 7";
     let lock = Running::start(wrapper("nohup", laptop).args([BINARY, "lock", "a", "--", "sh", "-c", script]));
     assert_eq!(lock.exit_code(), Some(7));
 }

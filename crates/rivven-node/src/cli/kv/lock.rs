@@ -9,6 +9,8 @@ use rivven_cluster::{ElectionGuard, Kv, LockError, LockGuard, WriteError};
 use serde::Serialize;
 
 use self::child::Child;
+#[cfg(unix)]
+pub(crate) use self::child::run_if_keeper;
 use super::{ConnectArgs, shown, with_kv};
 use crate::{
     cli::{
@@ -28,6 +30,9 @@ const RELEASE_TIME: Duration = Duration::from_millis(500);
 
 /// Pause before a contender that has lost its place queues again.
 const REQUEUE_PAUSE: Duration = Duration::from_millis(200);
+
+/// Longest interval at which the time of the lock is passed on to the process that kills the command at its end.
+const MAX_POSTPONE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Command to run, and its time limits.
 #[derive(Clone, Debug, Args)]
@@ -95,6 +100,13 @@ impl Held {
         match self {
             Self::Lock(guard) => guard.token(),
             Self::Election(guard) => guard.token(),
+        }
+    }
+
+    fn time_left(&self) -> Duration {
+        match self {
+            Self::Lock(guard) => guard.time_left(),
+            Self::Election(guard) => guard.time_left(),
         }
     }
 
@@ -223,7 +235,9 @@ async fn hold(args: &HoldArgs, held: &Held, stop: &mut Stop, out: &mut Output) -
     };
     let mut command = Command::new(program);
     command.args(words).env(TOKEN_VARIABLE, held.token().to_string());
-    let mut child = Child::start(command).map_err(|error| {
+    // The lock counts as lost after nine tenths of the time to live; the command must end before the rest has passed.
+    let grace = args.ttl / 20;
+    let mut child = Child::start(command, held.time_left() + grace).map_err(|error| {
         let message = format!(
             "cannot run {}: {error}; check the name of the command",
             program.display()
@@ -231,9 +245,16 @@ async fn hold(args: &HoldArgs, held: &Held, stop: &mut Stop, out: &mut Output) -
         Failure::usage("command-not-run", message)
     })?;
     out.leave_to_command();
+    let postpone = child.postponer()?;
+    let following = async {
+        let interval = MAX_POSTPONE_INTERVAL.min(grace / 2);
+        while tokio::time::timeout(interval, held.lost()).await.is_err() {
+            postpone(held.time_left() + grace);
+        }
+    };
     let ended = tokio::select! {
         biased;
-        () = held.lost() => None,
+        () = following => None,
         ended = supervise(&mut child, args.keep_background, stop) => Some(ended),
     };
     match ended {
@@ -241,8 +262,7 @@ async fn hold(args: &HoldArgs, held: &Held, stop: &mut Stop, out: &mut Output) -
         Some(Ok(code)) => Err(Failure::of_command(code)),
         Some(Err(error)) => Err(error.into()),
         None => {
-            // Nine tenths of the time to live have passed; the command must end before the rest has.
-            child.end(args.ttl / 20).await;
+            child.end(grace).await;
             Err(lost(", and the command was ended"))
         }
     }
@@ -261,7 +281,9 @@ async fn supervise(child: &mut Child, mut keeps_background: bool, stop: &mut Sto
         }
     };
     // Shells and this program report the end by a signal with codes above 128.
-    if !(keeps_background && ended.as_ref().is_ok_and(|code| *code <= 128)) {
+    if keeps_background && ended.as_ref().is_ok_and(|code| *code <= 128) {
+        child.let_go();
+    } else {
         child.end_leftovers().await;
     }
     ended

@@ -6,10 +6,16 @@
 //! `/proc` may hide processes (`hidepid`). Each has an ancestor that is a child of this process, or becomes one itself,
 //! and the kernel always tells whether there are children.
 
-use std::{collections::BTreeSet, fs, process};
+use std::{collections::BTreeSet, fs, process, time::Duration};
 
 use nix::unistd::{Pid, getpid};
-use rustix::process::{WaitId, WaitIdOptions, waitid};
+use rustix::process::{WaitId, WaitIdOptions, WaitOptions, wait, waitid};
+
+/// Interval at which the process table is read while processes end.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Time from SIGTERM to SIGKILL for processes that outlive the command.
+pub(super) const LEFTOVER_GRACE: Duration = Duration::from_secs(5);
 
 /// Entry of the process table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +31,8 @@ pub(super) struct Tree {
     foreign: BTreeSet<Pid>,
     /// Whether there were such children, also hidden ones.
     had_children: bool,
+    /// Child of this process that has started the command, and is no member itself.
+    pub(super) keeper: Option<Pid>,
 }
 
 impl Tree {
@@ -38,13 +46,18 @@ impl Tree {
         Self {
             foreign: children.map(|process| process.pid).collect(),
             had_children: has_children(),
+            keeper: None,
         }
     }
 
     /// Processes of `command` now. Those that have ended count until they are reaped: they may have started another one
     /// while the table was read.
     pub(super) fn members(&self, command: Pid) -> BTreeSet<Pid> {
-        self.members_in(&processes(), getpid(), command)
+        let mut table = processes();
+        table.extend(self.keeper.into_iter().flat_map(children_of));
+        let mut members = self.members_in(&table, getpid(), command);
+        members.retain(|member| Some(*member) != self.keeper);
+        members
     }
 
     /// Whether a child that belongs to the command is left, although [`Self::members`] may not show it.
@@ -52,9 +65,22 @@ impl Tree {
         !self.had_children && has_children()
     }
 
-    /// Forgets a child that was reaped, because its id may be used again.
-    pub(super) fn reaped(&mut self, pid: Pid) {
-        self.foreign.remove(&pid);
+    /// Collects the children that have ended. If `command` is among them, returns its exit code as a shell reports it.
+    pub(super) fn reap(&mut self, command: Pid) -> Option<u8> {
+        let mut exit_code = None;
+        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+            let pid = Pid::from_raw(pid.as_raw_nonzero().get());
+            // Its id may be used again.
+            self.foreign.remove(&pid);
+            self.keeper.take_if(|keeper| *keeper == pid);
+            if pid == command {
+                let code = status
+                    .exit_status()
+                    .or_else(|| Some(128 + status.terminating_signal()?));
+                exit_code = Some(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX));
+            }
+        }
+        exit_code
     }
 
     fn members_in(&self, table: &[Process], own: Pid, command: Pid) -> BTreeSet<Pid> {
@@ -85,14 +111,16 @@ fn processes() -> Vec<Process> {
         let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
         parse_stat(&String::from_utf8_lossy(&stat))
     };
-    entries.filter_map(read).chain(own_children()).collect()
+    entries.filter_map(read).chain(children_of(getpid())).collect()
 }
 
-/// Children of this process, also those whose own entries are hidden. Empty if the kernel does not list them.
-fn own_children() -> Vec<Process> {
-    let threads = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+/// Children of `parent`, also those whose own entries are hidden. Empty if the kernel does not list them.
+fn children_of(parent: Pid) -> Vec<Process> {
+    let threads = fs::read_dir(format!("/proc/{parent}/task"))
+        .into_iter()
+        .flatten()
+        .flatten();
     let lists = threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
-    let parent = getpid();
     let list = lists.collect::<Vec<_>>().join(" ");
     let pids = list.split_whitespace().filter_map(|pid| pid.parse().ok());
     // The group is unknown, and decides nothing for a child.
@@ -154,6 +182,7 @@ mod tests {
         let tree = Tree {
             foreign: [Pid::from_raw(14)].into(),
             had_children: true,
+            keeper: None,
         };
         let members = tree.members_in(&table, Pid::from_raw(10), Pid::from_raw(11));
         assert_eq!(members, [3, 11, 12, 13].map(Pid::from_raw).into());

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeSet,
     fs::File,
     io::{self, IsTerminal as _, Write as _},
-    os::{fd::AsFd as _, unix::process::CommandExt as _},
+    os::fd::AsFd as _,
     process::Command,
     sync::mpsc::{SyncSender, sync_channel},
     time::Duration,
@@ -14,25 +14,19 @@ use nix::{
     sys::signal::{Signal, kill, killpg},
     unistd::Pid,
 };
-use rustix::process::{WaitOptions, wait};
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep, sleep_until, timeout},
 };
 
 use super::{
+    keeper::{Keeper, Received},
     signals::{self, Caught},
-    tree::Tree,
+    tree::{LEFTOVER_GRACE, POLL_INTERVAL, Tree},
 };
-
-/// Interval at which the process table is read while processes end.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Time for processes to follow the command by themselves, as the readers of its output do.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
-
-/// Time from SIGTERM to SIGKILL for processes that outlive the command.
-const LEFTOVER_GRACE: Duration = Duration::from_secs(5);
 
 /// Time after SIGKILL at which the processes that are left are reported.
 const KILL_TIME: Duration = Duration::from_secs(2);
@@ -43,6 +37,9 @@ const CONTINUE_AFTER: Duration = Duration::from_millis(250);
 /// Maximum number of notices that wait for standard error. Further ones are dropped.
 const MAX_NOTICES: usize = 4;
 
+/// Exit code of a command whose keeper was killed, as if it had got SIGKILL itself.
+const KILLED: u8 = 137;
+
 /// Running command.
 pub(crate) struct Child {
     pid: Pid,
@@ -51,6 +48,7 @@ pub(crate) struct Child {
     /// True if the command is in the process group of this process, so that it can read from the terminal. Otherwise
     /// it leads a group.
     shares_terminal: bool,
+    keeper: Keeper,
     tree: Tree,
     signals: mpsc::Receiver<Caught>,
     /// Processes that have got SIGTERM. Many programs take a second one as a request to skip their cleanup.
@@ -60,19 +58,19 @@ pub(crate) struct Child {
 }
 
 impl Child {
-    /// Starts `command`. From then on, no signal that can be caught ends or suspends this process.
-    pub(crate) fn start(mut command: Command) -> io::Result<Self> {
+    /// Starts `command`, which is killed after `time`. From then on, no signal that can be caught ends or suspends this process.
+    pub(crate) fn start(command: Command, time: Duration) -> io::Result<Self> {
         // A command may ask for a password although its input is a pipe. Only Linux finds its processes without a group.
         let has_terminal = || cfg!(target_os = "linux") && File::open("/dev/tty").is_ok();
         let shares_terminal = io::stdin().is_terminal() || has_terminal();
-        if !shares_terminal {
-            command.process_group(0);
-        }
-        let tree = Tree::watch();
+        let mut tree = Tree::watch();
         let signals = signals::catch()?;
         let notices = print_notices()?;
+        let (keeper, pid) = Keeper::start(&command, shares_terminal, time)?;
+        tree.keeper = Some(keeper.pid);
         Ok(Self {
-            pid: Pid::from_raw(command.spawn()?.id().cast_signed()),
+            pid,
+            keeper,
             exit_code: None,
             shares_terminal,
             tree,
@@ -95,12 +93,23 @@ impl Child {
                 caught = self.signals.recv() => {
                     self.handle(caught.ok_or_else(|| io::Error::other("the thread for signals has ended"))?);
                 }
+                () = self.keeper.line.readable() => {}
                 () = sleep_until(self.continue_at.unwrap_or_else(Instant::now)), if self.continue_at.is_some() => {
                     self.continue_at = None;
                     self.send(Signal::SIGCONT);
                 }
             }
         }
+    }
+
+    /// Returns a function that moves the kill of the command to a time from its call on.
+    pub(crate) fn postponer(&self) -> io::Result<impl Fn(Duration) + use<>> {
+        self.keeper.postponer()
+    }
+
+    /// Leaves the processes running that have outlived the command.
+    pub(crate) fn let_go(&self) {
+        self.keeper.let_go();
     }
 
     /// Passes a request to stop on to all processes.
@@ -204,18 +213,16 @@ impl Child {
         members
     }
 
-    /// Collects the command and adopted processes that have ended.
+    /// Collects the children that have ended, and the keeper's report of the command's end.
     fn reap(&mut self) {
-        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
-            let pid = Pid::from_raw(pid.as_raw_nonzero().get());
-            self.tree.reaped(pid);
-            if pid == self.pid {
-                let code = status
-                    .exit_status()
-                    .or_else(|| Some(128 + status.terminating_signal()?));
-                self.exit_code = Some(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX));
-            }
-        }
+        // The command is a child of this process only after the death of the keeper.
+        let adopted = self.tree.reap(self.pid);
+        let reported = match self.keeper.line.receive() {
+            Received::Number(code) => Some(u8::try_from(code).unwrap_or(u8::MAX)),
+            Received::Nothing => None,
+            Received::Closed => Some(KILLED),
+        };
+        self.exit_code = self.exit_code.or(adopted).or(reported);
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 pub(crate) struct Child(tokio::process::Child);
 
 impl Child {
-    pub(crate) fn start(command: Command) -> io::Result<Self> {
+    pub(crate) fn start(command: Command, _: Duration) -> io::Result<Self> {
         let mut command = tokio::process::Command::from(command);
         command.kill_on_drop(true).spawn().map(Self)
     }
@@ -20,6 +20,13 @@ impl Child {
         let code = self.0.wait().await?.code();
         Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX))
     }
+
+    /// No other process kills the command at a deadline.
+    pub(crate) fn postponer(&self) -> io::Result<impl Fn(Duration) + use<>> {
+        Ok(drop::<Duration>)
+    }
+
+    pub(crate) const fn let_go(&self) {}
 
     pub(crate) fn pass_on(&mut self, _: &str) {
         self.kill();
