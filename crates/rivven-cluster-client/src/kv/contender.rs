@@ -147,6 +147,10 @@ pub(super) struct Contender {
 }
 
 impl Contender {
+    pub(super) fn time_left(&self) -> Duration {
+        self.held.time_left()
+    }
+
     /// Fails once the lease may have ended, and always from then on.
     pub(super) fn check(&self) -> Result<(), LockLost> {
         self.held.check()

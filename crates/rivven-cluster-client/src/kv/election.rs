@@ -135,6 +135,12 @@ impl ElectionGuard {
         self.0.check()
     }
 
+    /// Time for which [`Self::check`] succeeds if no further renewal is confirmed.
+    #[must_use]
+    pub fn time_left(&self) -> Duration {
+        self.0.time_left()
+    }
+
     /// Waits until [`Self::check`] fails.
     ///
     /// Cancel safety: a dropped future has no effect.

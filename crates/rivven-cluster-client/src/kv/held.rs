@@ -30,6 +30,11 @@ impl Held {
         }
     }
 
+    /// Time until [`Self::check`] fails, unless a renewal is confirmed.
+    pub(crate) fn time_left(&self) -> Duration {
+        self.0.borrow().saturating_duration_since(Instant::now())
+    }
+
     /// Waits until [`Self::check`] fails.
     pub async fn lost(&self) {
         let mut until = self.0.clone();

@@ -136,6 +136,12 @@ impl LockGuard {
         self.0.check()
     }
 
+    /// Time for which [`Self::check`] succeeds if no further renewal is confirmed.
+    #[must_use]
+    pub fn time_left(&self) -> Duration {
+        self.0.time_left()
+    }
+
     /// Condition that is true as long as this guard holds the lock. Put it into a [`KvTxn`](crate::KvTxn), so that the
     /// transaction writes nothing once another contender may have the lock.
     #[must_use]

@@ -238,7 +238,12 @@ const OUTPUT_CLOSED: u8 = 141;
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
-    let parsed = typed::with_negative_numbers(help::explained(Cli::command())).try_get_matches();
+    #[cfg(unix)]
+    if let Some(code) = lock::run_if_keeper() {
+        return code;
+    }
+    let command = typed::with_checked_paths(help::explained(Cli::command()));
+    let parsed = typed::with_negative_numbers(command).try_get_matches();
     match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => {
             let mut out = Output::stdout(cli.output);
