@@ -89,7 +89,7 @@ impl Copier {
             .stderr(Stdio::piped());
         let mut running = Running::start(command)
             .map_err(|error| format!("it cannot be started: {error}; name an executable file"))?;
-        let child = &mut running.0;
+        let child = &mut running.program;
         let mut output = child.stderr.take();
         let mut tail = Vec::new();
         let limit = self.interval.max(MIN_TIME_LIMIT);
@@ -128,14 +128,36 @@ impl Copier {
 
 /// The copy program. If this is dropped before the program has ended, it is killed with all processes that it has started.
 /// Otherwise the children of a script would copy on, beside those of the next run.
-struct Running(Child);
+struct Running {
+    program: Child,
+    /// Shell in the program's process group, which kills that group at the end of its input: when the node is killed.
+    /// `None` on a system without a shell.
+    #[cfg(unix)]
+    keeper: Option<Child>,
+}
 
 impl Running {
     fn start(mut command: Command) -> io::Result<Self> {
         #[cfg(unix)]
         command.process_group(0);
-        command.kill_on_drop(true).spawn().map(Self)
+        let program = command.kill_on_drop(true).spawn()?;
+        Ok(Self {
+            #[cfg(unix)]
+            keeper: program.id().and_then(|group| start_keeper(group).ok()),
+            program,
+        })
     }
+}
+
+#[cfg(unix)]
+fn start_keeper(group: u32) -> io::Result<Child> {
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", "trap '' HUP TERM; read -r line; kill -s KILL 0"]);
+    shell
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    shell.process_group(group.cast_signed()).spawn()
 }
 
 #[cfg(unix)]
@@ -143,10 +165,34 @@ impl Drop for Running {
     fn drop(&mut self) {
         use rustix::process::{Pid, Signal, kill_process_group};
 
+        // Must precede the end of the keeper's input, which would kill what a finished program has left running.
+        let _ = self.keeper.as_mut().map(Child::start_kill);
         // A program that has ended has no id, which another process may have taken since.
-        let group = self.0.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+        let group = self
+            .program
+            .id()
+            .and_then(|id| Pid::from_raw(id.try_into().ok()?));
         if let Some(Err(error)) = group.map(|group| kill_process_group(group, Signal::KILL)) {
             tracing::warn!(%error, "the processes of the copy program are not killed");
         }
+    }
+}
+
+#[cfg(unix)]
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_processes_of_the_program_end_with_the_node() {
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", "sleep 600 & wait"]).stdout(Stdio::piped());
+        let mut running = Running::start(command).unwrap();
+        // The death of the node closes this pipe.
+        drop(running.keeper.as_mut().unwrap().stdin.take());
+        // The output ends once no process has it open.
+        let mut output = running.program.stdout.take().unwrap();
+        let ended = timeout(Duration::from_secs(60), output.read(&mut [0])).await;
+        assert_eq!(ended.unwrap().unwrap(), 0);
     }
 }
