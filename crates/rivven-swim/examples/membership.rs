@@ -14,7 +14,6 @@ async fn start(known: &[&SwimNode]) -> Result<SwimNode, Box<dyn Error>> {
         protocol_period_ms: 100,
         suspect_timeout_ms: 500,
     };
-    // Without a key, for a trusted network only: see `SwimNode::builder`.
     Ok(SwimNode::new(config).await?)
 }
 

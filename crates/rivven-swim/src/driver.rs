@@ -14,6 +14,7 @@ mod socket;
 mod streams;
 #[cfg(test)]
 mod tests;
+mod user_key;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration, vec::Vec};
 
@@ -53,7 +54,7 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 ///     protocol_period_ms: 1_000,
 ///     suspect_timeout_ms: 5_000,
 /// };
-/// let one = SwimNode::new(config(vec![])).await?; // plaintext, for a trusted network
+/// let one = SwimNode::new(config(vec![])).await?;
 /// let mut events = one.events();
 /// let two = SwimNode::new(config(vec![one.local_addr().into()])).await?;
 /// while let Some(event) = events.next().await {

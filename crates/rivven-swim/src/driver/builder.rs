@@ -8,14 +8,14 @@ use std::{
     vec::Vec,
 };
 
+use rivven_crypto_primitives::random_bytes;
 use rivven_transport_rpc::{LocalIdentity, MemorySocket, Router, TaskGroup, Transport};
 use rivven_transport_seal::datagram::GossipKeys;
-use rivven_types::{BootEpoch, InstanceId, PeerAddr};
+use rivven_types::{BootEpoch, ClusterId, InstanceId, PeerAddr};
 use tokio::{
     sync::{Notify, broadcast, watch},
     time::Instant,
 };
-use tracing::warn;
 
 use super::{
     EVENT_BUFFER, Inner, StartError, SwimNode,
@@ -25,20 +25,37 @@ use super::{
     shared::{Answers, Shared},
     socket::Socket,
     streams::{self, Streams},
+    user_key::KeySources,
 };
 use crate::{Identity, SENT_DATAGRAM_LEN, Settings, Swim, SwimConfig, Time};
 
+/// Cluster of all members that [`SwimNode::new`] starts. Their keys tell their clusters apart.
+const UNNAMED_CLUSTER: ClusterId = ClusterId::from_bytes(*b"rivven-swim-new.");
+
 impl SwimNode {
-    /// Starts a member with a random identity and **unsealed** datagrams: anyone who can send to its port can join or
-    /// disturb its cluster. Logs a warning at the start.
+    /// Starts a member with a random identity, which hears only members that have its key.
     ///
-    /// Use [`Self::builder`] with an identity and a key in production. Returns when the port is bound; known peers are
-    /// contacted in the background, however long that takes.
+    /// | The key is | If |
+    /// |---|---|
+    /// | the 64 hexadecimal digits in `RIVVEN_GOSSIP_KEY` | that variable is set |
+    /// | in the file that `RIVVEN_GOSSIP_KEY_FILE` names | that variable is set |
+    /// | in `~/.config/rivven/gossip.key` | that file exists or can be created |
+    /// | known to this process alone | none of these applies |
+    ///
+    /// A missing file is created with a random key. Members on several hosts need copies of one key. Returns when the port
+    /// is bound; known peers are contacted in the background, however long that takes.
     ///
     /// # Errors
     /// [`StartError`]; nothing keeps running.
     pub async fn new(config: SwimConfig) -> Result<Self, StartError> {
-        Self::builder(config).insecure().start().await
+        let identity = LocalIdentity {
+            cluster: UNNAMED_CLUSTER,
+            node: u64::from_be_bytes(random_bytes()?),
+            instance: InstanceId::from_random(random_bytes()?),
+            boot_epoch: BootEpoch(1),
+        };
+        let key = KeySources::of_process().key()?;
+        Self::builder(config).identity(identity).key(key).start().await
     }
 
     /// Creates a builder for a member with further settings.
@@ -175,6 +192,10 @@ impl SwimBuilder {
             Some((socket, tasks)) => (Socket::Memory(socket), tasks),
             None => (Socket::bind(&self.config.bind_addr).await?, TaskGroup::current()),
         };
+        let tasks = match &self.streams {
+            Some((_, router)) => tasks.supervised_by(&router.lifecycle()),
+            None => tasks,
+        };
         let local_addr = socket.local_addr();
         let mut settings =
             Settings::new(&self.config, local_addr)?.max_datagram(SENT_DATAGRAM_LEN - envelope.overhead())?;
@@ -187,14 +208,6 @@ impl SwimBuilder {
         }
         let origin = Instant::now();
         let swim = Swim::new(settings, identity, &self.meta, Time::ZERO, seed)?;
-        if matches!(envelope, Envelope::Plain(_)) {
-            warn!(
-                node = identity.node,
-                addr = %local_addr,
-                "gossip is NOT sealed: anyone who can reach this port can join or disturb the cluster; \
-                 give SwimNode::builder an identity and a key"
-            );
-        }
         Ok(self.run(swim, origin, (socket, tasks), envelope, advertise))
     }
 
@@ -245,7 +258,7 @@ impl SwimBuilder {
         });
         let mut runner = Runner::new(Arc::clone(&shared), socket, envelope, publishers);
         runner.enable_tasks(tasks.clone(), streams);
-        tasks.spawn(runner.run());
+        tasks.spawn_loop("gossip", runner.run());
         let known = resolve::KnownAddrs {
             peers: self.config.known_peers,
             remembered,

@@ -3,6 +3,7 @@
 use std::io;
 
 use rivven_crypto_primitives::EntropyError;
+use rivven_transport_seal::datagram::GossipKeyError;
 use rivven_types::PeerAddr;
 
 use crate::ConfigError;
@@ -39,6 +40,9 @@ pub enum StartError {
     /// [`SwimBuilder::insecure`](crate::SwimBuilder::insecure).
     #[error("no gossip key: call key(..) with the cluster's gossip.key, or insecure() to run in the clear")]
     NoKey,
+    /// The key for [`SwimNode::new`](crate::SwimNode::new) is malformed, or its file is unreadable or not private.
+    #[error(transparent)]
+    Key(#[from] GossipKeyError),
     /// The operating system returned no random bytes, which a member without a durable boot epoch needs.
     #[error(transparent)]
     Entropy(#[from] EntropyError),
@@ -56,6 +60,7 @@ impl StartError {
             Self::PortInUse { .. } => "port-in-use",
             Self::Bind { .. } => "gossip-bind",
             Self::NoKey => "gossip-no-key",
+            Self::Key(error) => error.code(),
             Self::Entropy(error) => error.code(),
             Self::NoIdentity => "gossip-no-identity",
         }

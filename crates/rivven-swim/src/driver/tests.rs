@@ -167,7 +167,18 @@ async fn the_promised_configuration_starts_although_its_peer_does_not_resolve() 
 }
 
 #[tokio::test]
-async fn open_nodes_bound_to_all_addresses_learn_where_they_are() {
+async fn a_member_without_further_settings_hears_no_stranger() {
+    let node = SwimNode::new(config(any_port(), &[])).await.unwrap();
+    let known = [node.local_addr()];
+    let stranger = SwimNode::builder(config(any_port(), &known)).insecure();
+    let stranger = stranger.start().await.unwrap();
+    let has_refused = || !node.dropped().is_empty();
+    wait_for("a verdict", || has_refused() || node.members().len() > 1).await;
+    assert_eq!((node.members().len(), stranger.members().len()), (1, 1));
+}
+
+#[tokio::test]
+async fn nodes_bound_to_all_addresses_learn_where_they_are() {
     let all = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let one = SwimNode::new(config(all, &[])).await.unwrap();
     let seed = SocketAddr::from((Ipv4Addr::LOCALHOST, one.local_addr().port()));
