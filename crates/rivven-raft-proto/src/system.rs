@@ -17,7 +17,10 @@ mod tests;
 
 use bytes::Bytes;
 
-use self::{digest::DigestChain, membership::Records};
+use self::{
+    digest::DigestChain,
+    membership::{MemberCommand, Records},
+};
 use crate::command::client::{Client, ClientCommand};
 
 pub use self::membership::change::MemberError;
@@ -145,7 +148,8 @@ impl System {
     pub fn refound(&mut self, refound: Refound) -> u64 {
         let is_timed = self.features.rivven_level() >= Refound::TIMED_LEVEL;
         let at_ms = if is_timed { refound.record.at_ms } else { 0 };
-        self.members.refound(&refound);
+        let keeps_names = self.features.rivven_level() >= MemberCommand::NAMES_LEVEL;
+        self.members.refound(&refound, keeps_names);
         self.refoundings.add(refound.record, at_ms);
         at_ms
     }

@@ -107,15 +107,10 @@ impl SystemCommand {
         let mut commands = Vec::new();
         // After a restore, the only member is of this release. After a recovery, members of an
         // earlier release may return.
-        let level = match record.cause {
-            RefoundingCause::Restored => Some(Refound::TIMED_LEVEL),
-            RefoundingCause::RestoredInPlace => Some(Refound::IN_PLACE_LEVEL),
-            RefoundingCause::Recovered => None,
-        };
-        if let Some(level) = level {
+        if record.cause != RefoundingCause::Recovered {
             commands.push(Self::Finalize {
                 feature: RIVVEN_FEATURE.to_owned(),
-                level,
+                level: MemberCommand::NAMES_LEVEL,
                 checked: true,
             });
         }

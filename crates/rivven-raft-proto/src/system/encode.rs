@@ -11,7 +11,7 @@ use rivven_types::NodeId;
 use super::{
     Features, Levels, MAX_KEPT_REPLY_BYTES, Refoundings, System,
     digest::DigestChain,
-    membership::MemberRecord,
+    membership::{MemberRecord, Names},
     session::{AppliedWindow, SessionId},
     session_replies::KeptReply,
 };
@@ -26,6 +26,9 @@ const VERSION_WITH_CLIENTS: u8 = 1;
 /// Version of a state that ends with the clients of sessions and the offset of session ids.
 const VERSION_WITH_OFFSET: u8 = 2;
 
+/// Version of a state that also ends with the named nodes.
+const VERSION_WITH_NAMES: u8 = 3;
+
 /// Size limit in bytes of one record: a kept reply with its numbers, or all feature levels.
 const MAX_RECORD_BYTES: usize = MAX_KEPT_REPLY_BYTES + 128;
 
@@ -37,13 +40,15 @@ impl System {
     /// sessions, replies and members, each list preceded by its length; removed nodes and fenced data
     /// directories; total number of refoundings, then the list of kept ones, preceded by its length. If there are
     /// sessions of clients, the version is 1, and the number of these sessions follows, then each with its client.
-    /// Version 2 adds the offset of session ids.
+    /// Version 2 adds the offset of session ids, and version 3 the named nodes.
     ///
     /// # Errors
     /// The output has failed.
     pub fn encode(&self, out: &mut dyn Write) -> io::Result<()> {
         let owners = &self.sessions.owners;
-        let version = if !self.refoundings.has_fixed_gaps() {
+        let version = if self.members.names != Names::default() {
+            VERSION_WITH_NAMES
+        } else if !self.refoundings.has_fixed_gaps() {
             VERSION_WITH_OFFSET
         } else if owners.len() > 0 {
             VERSION_WITH_CLIENTS
@@ -87,6 +92,9 @@ impl System {
         if version >= VERSION_WITH_OFFSET {
             write_u64(out, self.refoundings.offset)?;
         }
+        if version >= VERSION_WITH_NAMES {
+            write_record(out, &self.members.names)?;
+        }
         Ok(())
     }
 
@@ -98,7 +106,7 @@ impl System {
     pub fn decode(features: Features, input: &mut dyn Read) -> io::Result<Self> {
         let mut version = [0];
         input.read_exact(&mut version)?;
-        if version > [VERSION_WITH_OFFSET] {
+        if version > [VERSION_WITH_NAMES] {
             return Err(invalid(
                 "the snapshot of the system state has an unknown version; upgrade this node",
             ));
@@ -147,6 +155,9 @@ impl System {
         }
         if version >= [VERSION_WITH_OFFSET] {
             system.refoundings.offset = read_u64(input)?;
+        }
+        if version >= [VERSION_WITH_NAMES] {
+            system.members.names = read_record(input, MAX_RECORD_BYTES)?;
         }
         // Replies are counted for the client of their session, which is known only now.
         for (id, seq, kept) in replies {

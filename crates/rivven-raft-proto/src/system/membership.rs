@@ -29,7 +29,7 @@ mod tests;
 mod view;
 pub(crate) mod wire;
 
-pub(crate) use self::record::MemberRecord;
+pub(crate) use self::record::{MemberRecord, Names};
 pub use events::{MAX_MEMBERSHIP_EVENTS, MembershipEvent, MembershipEventKind, Recorded};
 pub use plan::Next;
 pub use priority::Preference;

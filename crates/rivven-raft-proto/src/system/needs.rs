@@ -1,6 +1,6 @@
 //! [`Needs`]: the feature level that a command requires.
 
-use super::{RIVVEN_FEATURE, command::SystemCommand};
+use super::{RIVVEN_FEATURE, command::SystemCommand, membership::MemberCommand};
 use crate::StateMachine;
 
 /// Condition under which the leader may write a command to the log, so that every member understands it.
@@ -26,6 +26,9 @@ impl Needs {
             SystemCommand::Finalize { feature, level, .. } => Self::Supported(feature.clone(), *level),
             SystemCommand::OpenNamedSession { .. } => {
                 Self::Finalized(RIVVEN_FEATURE, SystemCommand::NAMED_SESSIONS_LEVEL)
+            }
+            SystemCommand::Member(MemberCommand::Name { .. }) => {
+                Self::Finalized(RIVVEN_FEATURE, MemberCommand::NAMES_LEVEL)
             }
             SystemCommand::Tick { .. }
             | SystemCommand::OpenSession { .. }

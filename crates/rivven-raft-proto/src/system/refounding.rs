@@ -100,9 +100,6 @@ pub struct Refound {
 impl Refound {
     /// Level of the feature `rivven` from which on numbers continue at the time of a refounding.
     pub const TIMED_LEVEL: u32 = 7;
-
-    /// Level from which on members know [`RefoundingCause::RestoredInPlace`].
-    pub(crate) const IN_PLACE_LEVEL: u32 = 9;
 }
 
 /// Refoundings of a group.
@@ -229,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_shuts_out_the_old_disk_of_its_own_id_too_and_frees_every_id() {
+    fn a_restore_below_level_10_shuts_out_the_old_disk_of_its_own_id_too_and_frees_every_id() {
         let mut system = before();
         let mut restored = refound(RefoundingCause::Restored, 20);
         // The Raft membership may know a data directory that the records lack.
@@ -240,6 +237,97 @@ mod tests {
         assert_eq!(system.members.fenced(), [9, 1, 3, 33, 2, 22].map(disk).into());
         assert!(system.members.removed().is_empty());
         assert_eq!(system.members.admit(9, disk(90)), Ok(()));
+    }
+
+    /// [`before`] at the level of names, where node 5 is named and node 3 is leaving.
+    fn with_names() -> System {
+        let mut system = before();
+        let level = MemberCommand::NAMES_LEVEL;
+        let finalized = system.features.finalize(crate::RIVVEN_FEATURE, level, true);
+        finalized.unwrap().unwrap();
+        let naming = system.members.naming([1, 5, 9].into()).unwrap();
+        assert_eq!(naming, MemberCommand::Name { nodes: [5].into() });
+        system.members.apply(naming).unwrap();
+        let leave = MemberCommand::Leave {
+            node: 3,
+            instance: None,
+            forced: None,
+        };
+        system.members.apply(leave).unwrap();
+        system
+    }
+
+    /// Code with which the group refuses `node` with a new data directory; empty if it admits the node.
+    fn refusal(system: &System, node: NodeId) -> String {
+        let joined = system.members.clone().apply(join(node, 100));
+        joined.err().map(|refusal| refusal.code).unwrap_or_default()
+    }
+
+    #[test]
+    fn only_named_nodes_join_and_a_name_readmits_no_removed_node() {
+        assert_eq!(refusal(&before(), 6), "");
+        let mut system = with_names();
+        assert_eq!(system.members.naming([1, 5, 9].into()), None);
+        system
+            .members
+            .apply(MemberCommand::Name { nodes: [9].into() })
+            .unwrap();
+        assert_eq!(
+            [5, 6, 9].map(|node| refusal(&system, node)),
+            ["", "not-let-in", "member-removed"]
+        );
+        system
+            .members
+            .apply(MemberCommand::Welcome { node: 6, role: None })
+            .unwrap();
+        system.members.apply(MemberCommand::Forget { node: 5 }).unwrap();
+        assert_eq!([5, 6].map(|node| refusal(&system, node)), ["member-removed", ""]);
+    }
+
+    #[test]
+    fn names_and_removed_ids_survive_every_refounding_and_a_snapshot() {
+        use RefoundingCause::{Recovered, Restored, RestoredInPlace};
+        for cause in [Restored, RestoredInPlace, Recovered] {
+            let mut system = with_names();
+            system.refound(refound(cause, 2));
+            let mut bytes = Vec::new();
+            system.encode(&mut bytes).unwrap();
+            let system = System::decode(Features::default(), &mut &*bytes).unwrap();
+            assert_eq!(
+                [1, 5, 6, 3, 9].map(|node| refusal(&system, node)),
+                ["", "", "not-let-in", "member-removed", "member-removed"],
+                "{cause:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_backup_of_an_earlier_level_keeps_its_removed_ids_except_that_of_the_restored_node() {
+        let mut system = before();
+        system.members.apply(MemberCommand::Forget { node: 2 }).unwrap();
+        let Refound { record, addr, lost } = refound(RefoundingCause::Restored, 20);
+        for command in SystemCommand::of_refounding(record, addr, lost) {
+            match command {
+                SystemCommand::Refound(refound) => _ = system.refound(*refound),
+                command => drop(system.apply(10, command).unwrap()),
+            }
+        }
+        assert_eq!(system.members.removed(), [9].into());
+    }
+
+    #[test]
+    fn named_ids_are_bounded() {
+        let mut system = before();
+        let many: BTreeSet<NodeId> = (100..3_000).collect();
+        system
+            .members
+            .apply(system.members.naming(many.clone()).unwrap())
+            .unwrap();
+        assert_eq!(
+            [1_123, 1_124].map(|node| refusal(&system, node)),
+            ["", "not-let-in"]
+        );
+        assert_eq!(system.members.naming(many), None);
     }
 
     #[test]

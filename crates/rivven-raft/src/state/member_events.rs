@@ -45,7 +45,7 @@ impl Journal {
                 (*node, MembershipEventKind::Replaced(forced.clone()))
             }
             MemberCommand::Forget { node } => (*node, MembershipEventKind::Forgotten),
-            MemberCommand::Order { .. } => return,
+            MemberCommand::Order { .. } | MemberCommand::Name { .. } => return,
         };
         self.add(index, node, change);
     }

@@ -222,7 +222,7 @@ pub(crate) fn command(
 ) -> Result<MemberCommand, MemberRefusal> {
     let node = change.node();
     let member = view.members.get(&node);
-    let known = member.is_some() || view.records.get(node).is_some();
+    let known = member.is_some() || view.records.is_named(node);
     match change {
         MemberChange::Add { .. } => {}
         MemberChange::Promote { .. } | MemberChange::Demote { .. } if view.records.is_leaving(node) => {

@@ -21,6 +21,9 @@ pub const MAX_PRIORITY: u16 = 1_000;
 /// they are not members anyway.
 const MAX_REMEMBERED: usize = 1_024;
 
+/// Maximum number of named node ids that have no record. Further ids need `member add`.
+const MAX_NAMED: usize = 1_024;
+
 /// Longest name of a zone, in bytes.
 const MAX_ZONE_BYTES: usize = 256;
 
@@ -151,9 +154,18 @@ pub enum MemberCommand {
         /// Member that the command concerns.
         node: NodeId,
     },
+    /// Names node ids that may join, unless they were removed. From the first such command on, the group admits only
+    /// named nodes. Needs [`MemberCommand::NAMES_LEVEL`].
+    Name {
+        /// Ids to name.
+        nodes: BTreeSet<NodeId>,
+    },
 }
 
 impl MemberCommand {
+    /// Level of the feature `rivven` from which on a group keeps named ids, and a restore keeps the removed ids.
+    pub const NAMES_LEVEL: u32 = 10;
+
     /// Longest reason of a forced change, in bytes.
     pub const MAX_REASON_BYTES: usize = 256;
 
@@ -164,7 +176,9 @@ impl MemberCommand {
             Self::Leave { forced, .. } | Self::Replace { forced, .. } => {
                 (forced.as_ref(), Self::MAX_REASON_BYTES, "reason")
             }
-            Self::Order { .. } | Self::Welcome { .. } | Self::Forget { .. } => return Ok(()),
+            Self::Order { .. } | Self::Welcome { .. } | Self::Forget { .. } | Self::Name { .. } => {
+                return Ok(());
+            }
         };
         if text.is_some_and(|text| text.len() > limit) {
             let message = format!("a {what} has at most {limit} bytes; shorten it");
@@ -172,6 +186,14 @@ impl MemberCommand {
         }
         Ok(())
     }
+}
+
+/// Rule of admission, and the node ids that may join although they have no record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Names {
+    /// Whether a node needs a record or a name to join.
+    are_required: bool,
+    nodes: BTreeSet<NodeId>,
 }
 
 /// All member records, removed node ids and fenced data directories.
@@ -182,6 +204,7 @@ pub struct Records {
     removed: VecDeque<NodeId>,
     /// Fenced data directories, oldest first.
     fenced: VecDeque<InstanceId>,
+    pub(crate) names: Names,
 }
 
 impl Records {
@@ -236,6 +259,34 @@ impl Records {
         self.fenced.iter().copied().collect()
     }
 
+    /// Whether the group admits only named nodes.
+    pub const fn requires_names(&self) -> bool {
+        self.names.are_required
+    }
+
+    /// Whether `node` has a record or a name.
+    pub(crate) fn is_named(&self, node: NodeId) -> bool {
+        self.members.contains_key(&node) || self.names.nodes.contains(&node)
+    }
+
+    /// Command that names `nodes`, or `None` if it would change nothing.
+    pub fn naming(&self, mut nodes: BTreeSet<NodeId>) -> Option<MemberCommand> {
+        nodes.retain(|node| self.can_name(*node));
+        let changes = !nodes.is_empty() || !self.names.are_required;
+        changes.then_some(MemberCommand::Name { nodes })
+    }
+
+    /// Checks that `node` needs no name to join, or has one. [`Self::apply`] has its own refusal for a removed id.
+    ///
+    /// # Errors
+    /// The group admits only named nodes, and nobody has named this one.
+    pub fn check_named(&self, node: NodeId) -> Result<(), Refusal> {
+        if self.names.are_required && !self.is_named(node) && !self.is_removed(node) {
+            return Err(Self::unnamed(node));
+        }
+        Ok(())
+    }
+
     /// Number of records.
     pub fn count(&self) -> usize {
         self.members.len()
@@ -272,6 +323,7 @@ impl Records {
         match command {
             MemberCommand::Join(join) => {
                 self.admit(join.node, join.instance)?;
+                self.check_named(join.node)?;
                 let record = self.entry(join.node)?;
                 record.instance = Some(join.instance);
                 record.addr = Some(join.addr);
@@ -308,10 +360,11 @@ impl Records {
                 if let Some(instance) = self.members.remove(&node).and_then(|record| record.instance) {
                     self.fence(instance);
                 }
-                if !self.removed.contains(&node) {
-                    self.removed.push_back(node);
-                    drop_oldest(&mut self.removed);
-                }
+                self.block(node);
+            }
+            MemberCommand::Name { nodes } => {
+                self.names.are_required = true;
+                nodes.into_iter().for_each(|node| self.name(node));
             }
         }
         Ok(())
@@ -322,7 +375,9 @@ impl Records {
     /// The ids of the other nodes stay free, so that each can join again with an empty data directory. After
     /// a recovery, ids whose data directory is unknown are blocked, because their old state could not be
     /// recognised.
-    pub(crate) fn refound(&mut self, refound: &Refound) {
+    ///
+    /// With `keeps_names`, the other members stay named, and ids that were removed or are leaving stay blocked.
+    pub(crate) fn refound(&mut self, refound: &Refound, keeps_names: bool) {
         let Refound { record, addr, lost } = refound;
         let mut own = self.members.remove(&record.node).unwrap_or_default();
         let before = own.instance.replace(record.instance);
@@ -330,14 +385,16 @@ impl Records {
         own.ordered = None;
         (own.leaving, own.forced) = (false, false);
         if record.cause == RefoundingCause::Restored {
-            // Nodes of the original cluster cannot connect to the restored one, so every id is free again and
-            // announces its zone anew.
+            // Nodes of the original cluster cannot connect to the restored one, so every node announces its
+            // zone anew.
             own = MemberRecord {
                 instance: own.instance,
                 addr: own.addr,
                 ..MemberRecord::default()
             };
-            self.removed.clear();
+            if !keeps_names {
+                self.removed.clear();
+            }
         }
         let known = std::mem::take(&mut self.members);
         let instances = known.values().filter_map(|other| other.instance);
@@ -350,12 +407,24 @@ impl Records {
         }
         for (node, member) in lost {
             let bound = member.or_else(|| known.get(node).and_then(|other| other.instance));
-            if bound.is_none() && record.cause != RefoundingCause::Restored && !self.removed.contains(node) {
-                self.removed.push_back(*node);
-                drop_oldest(&mut self.removed);
+            if bound.is_none() && record.cause != RefoundingCause::Restored {
+                self.block(*node);
             }
         }
-        if record.cause == RefoundingCause::RestoredInPlace {
+        if keeps_names {
+            for node in known
+                .keys()
+                .chain(lost.keys())
+                .filter(|node| **node != record.node)
+            {
+                match known.get(node) {
+                    Some(other) if other.leaving => self.block(*node),
+                    Some(_) | None => self.name(*node),
+                }
+            }
+            self.names.nodes.remove(&record.node);
+        }
+        if record.cause != RefoundingCause::Recovered {
             self.removed.retain(|node| *node != record.node);
         }
         self.members.insert(record.node, own);
@@ -388,7 +457,26 @@ impl Records {
             let message = format!("the group has {MAX_MEMBERS} members, a fixed limit; remove one first");
             return Err(Refusal::new("too-many-members", message));
         }
+        self.names.nodes.remove(&node);
         Ok(self.members.entry(node).or_default())
+    }
+
+    fn can_name(&self, node: NodeId) -> bool {
+        !self.is_named(node) && !self.is_removed(node) && self.names.nodes.len() < MAX_NAMED
+    }
+
+    fn name(&mut self, node: NodeId) {
+        if self.can_name(node) {
+            self.names.nodes.insert(node);
+        }
+    }
+
+    fn block(&mut self, node: NodeId) {
+        self.names.nodes.remove(&node);
+        if !self.removed.contains(&node) {
+            self.removed.push_back(node);
+            drop_oldest(&mut self.removed);
+        }
     }
 
     fn fence(&mut self, instance: InstanceId) {
@@ -396,6 +484,14 @@ impl Records {
             self.fenced.push_back(instance);
             drop_oldest(&mut self.fenced);
         }
+    }
+
+    /// Refusal of a node that nobody has named.
+    pub fn unnamed(node: NodeId) -> Refusal {
+        let message = format!(
+            "the cluster admits only named nodes; if node {node} is yours, run `rivven-node member add {node}`"
+        );
+        Refusal::new("not-let-in", message)
     }
 
     /// Refusal of a known node id with another data directory: its log and its vote are lost.

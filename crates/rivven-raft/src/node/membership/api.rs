@@ -86,7 +86,7 @@ impl<S: StateMachine> RaftNode<S> {
     }
 
     /// Allows a removed or unknown node id to join. `role` overrides the role in the node's own
-    /// configuration. An id that was never a member can join without this call.
+    /// configuration. In a group of its own, an id that was never a member can join without this call.
     ///
     /// # Errors
     /// Same as [`Self::change_membership`].

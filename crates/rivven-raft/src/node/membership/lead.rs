@@ -1,5 +1,7 @@
 //! Leader side of membership queries and changes.
 
+use std::collections::BTreeSet;
+
 use rivven_kv::Refusal;
 use rivven_metrics::counter;
 use rivven_raft_proto::{
@@ -12,7 +14,7 @@ use rivven_raft_proto::{
         },
     },
 };
-use rivven_types::InstanceId;
+use rivven_types::{InstanceId, NodeId};
 
 use super::driver::{Basis, Driver};
 use crate::{
@@ -57,6 +59,22 @@ impl Driver {
         }
     }
 
+    /// Names `nodes` and all members, if this node leads and the feature level allows it. May fail without notice.
+    pub(crate) async fn name(&self, mut nodes: BTreeSet<NodeId>) {
+        let level = self.shared.read_system(|system| system.features.rivven_level());
+        if level.await < MemberCommand::NAMES_LEVEL {
+            return;
+        }
+        let Some((view, _)) = self.observe().await else {
+            return;
+        };
+        // A founder has no record until it has announced itself.
+        nodes.extend(view.members.keys());
+        if let Some(command) = view.records.naming(nodes) {
+            let _ = self.write(command).await;
+        }
+    }
+
     async fn change(&self, view: &View, change: MemberChange, force: Option<&str>) -> WireAnswer {
         let (plan, command) = match view.plan(&self.policy, Some(change), force) {
             Ok(planned) => planned,
@@ -77,6 +95,10 @@ impl Driver {
 
     async fn join(&self, view: &View, request: &JoinRequest) -> WireAnswer {
         let node = request.node;
+        // Checked before the proposal, so that a node that keeps asking adds nothing to the log.
+        if let Err(refusal) = view.records.check_named(node) {
+            return WireAnswer::Refused(MemberRefusal::Refused(refusal));
+        }
         let bound = view.members.get(&node).and_then(|member| member.instance);
         let lost = bound.filter(|bound| *bound != request.instance && !view.is_stale(node));
         let replaced = match lost {
