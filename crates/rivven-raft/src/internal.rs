@@ -2,14 +2,17 @@
 
 mod attached;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use rivven_kv::{KvStore, Refusal};
 use rivven_raft_client::session::Submitter;
 use rivven_raft_proto::{ReadError, StateMachine};
+use rivven_types::NodeId;
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::{RaftNode, node::read_request::Proof};
+
+pub use rivven_raft_proto::system::membership::Records;
 
 pub use self::attached::{Attach, GroupControl, GroupMembers, MemberEdit, create_log};
 pub use crate::offline::restore::read_backup;
@@ -46,6 +49,13 @@ pub trait ClusterHooks {
     /// Number of members that count towards the cluster's member limit. The number is updated after each batch of
     /// entries that this node applies.
     fn member_count(&self) -> usize;
+
+    /// Whether the replicated state admits only named nodes, by the entries that this node has applied.
+    fn requires_names(&self) -> impl Future<Output = bool> + Send;
+
+    /// Names `nodes` and all members in the replicated state, which admits no other node from then on. Does nothing
+    /// unless this node leads, and the feature level allows it. Safe to repeat.
+    fn name_nodes(&self, nodes: BTreeSet<NodeId>) -> impl Future<Output = ()> + Send;
 
     /// Lets a paged listing of keys read all its pages at `revision`, even if keys change between the pages.
     ///
@@ -91,6 +101,15 @@ impl<S: StateMachine> ClusterHooks for RaftNode<S> {
 
     fn member_count(&self) -> usize {
         self.inner().shared.numbers().members
+    }
+
+    async fn requires_names(&self) -> bool {
+        let shared = &self.inner().shared;
+        shared.read_system(|system| system.members.requires_names()).await
+    }
+
+    async fn name_nodes(&self, nodes: BTreeSet<NodeId>) {
+        self.inner().driver.name(nodes).await;
     }
 
     fn kept_store(&self, store: &KvStore, revision: u64) -> Option<KvStore> {

@@ -46,8 +46,8 @@ pub struct RestoreAs {
 ///
 /// The replicated state is restored completely: the application's state, sessions and feature levels. The members
 /// are not: the node leads alone, the data directories of the old group are excluded, and other nodes join as
-/// usual. Numbers used as names or fencing tokens [continue higher](crate::ApplyCtx::after_refounding), for which
-/// level 7 of the feature `rivven` is finalised. The backup is
+/// usual. Numbers used as names or fencing tokens [continue higher](crate::ApplyCtx::after_refounding), and removed ids
+/// stay blocked, for which level 10 of the feature `rivven` is finalised. The backup is
 /// first decoded as a state of `S` to check it. Blocks, and holds one state in memory.
 ///
 /// Pass the directory of a [`PartialDir`](crate::PartialDir), and finish it after success. An interrupted restore
