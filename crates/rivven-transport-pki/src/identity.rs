@@ -21,6 +21,7 @@ mod layout;
 mod name;
 mod own;
 mod path;
+pub(crate) mod permit;
 pub(crate) mod request;
 mod rotation;
 mod signature;

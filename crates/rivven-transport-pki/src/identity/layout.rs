@@ -17,6 +17,7 @@ use super::{
         CA_FILE, CA_KEY_FILE, CERT_FILE, Files, GOSSIP_KEY_FILE, KEY_FILE, private_key, read_key, read_text,
     },
     holder::access_of,
+    permit::{FoundingPermit, PERMIT_FILE},
     request,
     x509::Certificate,
 };
@@ -40,6 +41,8 @@ pub fn subject_dir_name(subject: &Subject) -> String {
 ///
 /// Writes `out/ca.pem`, `out/ca.key`, and `out/node-<id>/{ca.pem,node.pem,node.key,gossip.key}`. Copy
 /// `out/node-<id>` to the `tls_dir` of that node. Keys have mode 600. Nothing is overwritten.
+///
+/// Each node's directory also gets `founding.permit`, with which these nodes found one cluster within a week.
 ///
 /// # Errors
 /// [`IdentityError`]; `Exists` and `BadNodes` before anything is written.
@@ -68,6 +71,7 @@ pub fn write_cluster_with(
     let authority = CertificateAuthority::generate_of(cluster, kind)?;
     let authority = authority.with_template(template.clone());
     let gossip = GossipKey::generate()?.to_text();
+    let permit = FoundingPermit::new(cluster, nodes).to_text();
     create_dir(out)?;
     create(out, CA_KEY_FILE, &authority.key_pem(), FileMode::Secret)?;
     create(out, CA_FILE, authority.cert_pem(), FileMode::Public)?;
@@ -79,6 +83,7 @@ pub fn write_cluster_with(
         create(&dir, CERT_FILE, issued.cert_pem(), FileMode::Public)?;
         create(&dir, KEY_FILE, issued.key_pem(), FileMode::Secret)?;
         create(&dir, GOSSIP_KEY_FILE, &gossip, FileMode::Secret)?;
+        create(&dir, PERMIT_FILE, &permit, FileMode::Public)?;
     }
     Ok(authority.cluster())
 }
