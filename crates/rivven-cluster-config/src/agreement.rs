@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn a_default_that_is_written_out_equals_one_that_is_left_out() {
         let written = "node_id: 2, zone: a, tcp_clients: false, tls: {expired_grace_days: 365}, records: {enabled: false}, \
-                       audit: {keys: false}, raft: {admit: any, voter_target: 5, election_timeout_min_ms: 500}";
+                       audit: {keys: false}, raft: {voter_target: 5, election_timeout_min_ms: 500}";
         assert_eq!(compared_in(written), compared_in("node_id: 1"));
     }
 

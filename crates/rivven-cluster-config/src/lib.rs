@@ -28,6 +28,6 @@ pub use settings::{
     api_access::{AnonymousAccess, ApiAccessSection},
     audit::{AuditSection, AuditTarget},
     backup::BackupSection,
-    founding::{Admit, Found, FoundingSection},
+    founding::FoundingSection,
     records::RecordsSection,
 };

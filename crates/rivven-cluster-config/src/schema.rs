@@ -6,7 +6,7 @@ use super::{
     settings::{AdminSection, ClusterConfig},
 };
 use crate::{
-    Admit, AnonymousAccess, ApiAccessSection, AuditSection, BackupSection, Found, RecordsSection,
+    AnonymousAccess, ApiAccessSection, AuditSection, BackupSection, RecordsSection,
     check::node_id::OwnId,
     yaml::value::{Value, Written},
 };
@@ -83,13 +83,6 @@ fn cluster<V: Visit>(visit: &mut V, config: &mut ClusterConfig) -> Result<(), Co
     visit.section("raft", |visit| {
         visit.field("peers", Free, &mut raft.peers)?;
         visit.field("founders", Free, &mut founding.founders)?;
-        // Not written unless set, because releases without this setting refuse it.
-        let mut found = (founding.found != Found::Auto).then_some(founding.found);
-        visit.field("found", Free, &mut found)?;
-        founding.found = found.unwrap_or_default();
-        let mut admit = (founding.admit != Admit::Any).then_some(founding.admit);
-        visit.field("admit", Required, &mut admit)?;
-        founding.admit = admit.unwrap_or_default();
         visit.field("voter_target", Required, &mut raft.voter_target)?;
         visit.field(
             "voter_replace_after_ms",

@@ -224,8 +224,8 @@ pub struct IssuerSection {
 /// Raft settings: peers, voters, priorities and timeouts.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RaftSection {
-    /// Addresses of the other founders; this node's own address is ignored. Default: none, which founds a cluster of
-    /// one node.
+    /// Addresses of the other founders; this node's own address is ignored. Default: none, which makes this node the
+    /// only founder.
     ///
     /// Every founder must list the same set, one address each, unless [`FoundingSection::founders`] names the founders.
     /// A node with an empty disk that reaches an existing cluster asks to join it instead. Once the cluster exists,

@@ -310,7 +310,7 @@ fn a_mistake_is_shown_where_it_was_made() {
 9 |     election_timout_min_ms: 150
   |     ^^^^^^^^^^^^^^^^^^^^^^
   = help: did you mean `election_timeout_min_ms`?
-  = help: known keys here: peers, founders, found, admit, voter_target, voter_replace_after_ms, priority, priority_hold_ms, replace, election_timeout_min_ms, election_timeout_max_ms, heartbeat_interval_ms, lease_reads, auto_finalize_after_ms, max_snapshot_rate"
+  = help: known keys here: peers, founders, voter_target, voter_replace_after_ms, priority, priority_hold_ms, replace, election_timeout_min_ms, election_timeout_max_ms, heartbeat_interval_ms, lease_reads, auto_finalize_after_ms, max_snapshot_rate"
     );
 }
 

@@ -26,7 +26,6 @@ use super::{
     shareable,
 };
 use crate::{
-    Admit, Found,
     agreement::{self, Compared},
     check::node_id,
     settings::{audit::AuditConfig, founding::Rule},
@@ -143,8 +142,6 @@ pub struct CheckedConfig {
     pub peers: Vec<PeerAddr>,
     /// Rule that determines the founders.
     pub founding: Rule,
-    /// Nodes that this node lets join.
-    pub admit: Admit,
     /// Shortest and longest time without a leader before an election.
     pub election_timeout_ms: Range<u64>,
     /// Interval of the leader's heartbeats.
@@ -248,7 +245,6 @@ impl CheckedConfig {
             endpoints: full.endpoints,
             peers: full.raft.peers,
             founding: founding_rule(config),
-            admit: full.founding.admit,
             election_timeout_ms,
             heartbeat_interval_ms,
             lease_reads: full.raft.lease_reads,
@@ -421,12 +417,11 @@ fn gossip_address(ip: IpAddr, config: &ClusterConfig) -> Option<PeerAddr> {
 
 /// Rule by which a checked configuration determines the founders.
 fn founding_rule(config: &ClusterConfig) -> Rule {
-    match (config.founding.found, config.founding.founders) {
-        (Found::Never, _) => Rule::Never,
+    match config.founding.founders {
         // Node 1 founds alone without contacting peers, as with an empty list and no number of founders.
-        (Found::Auto, Some(1)) if config.node_id == 1 && config.raft.peers.is_empty() => Rule::Peers,
-        (Found::Auto, Some(founders)) => Rule::Count(founders.into()),
-        (Found::Auto, None) => Rule::Peers,
+        Some(1) if config.node_id == 1 && config.raft.peers.is_empty() => Rule::Peers,
+        Some(founders) => Rule::Count(founders.into()),
+        None => Rule::Peers,
     }
 }
 

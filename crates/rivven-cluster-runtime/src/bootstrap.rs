@@ -17,12 +17,14 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     AuditEntry, AuditOutcome, Problem, ProblemKind,
+    admission::record_names,
     audit::own::OwnEntries as _,
     context::Context,
     founding::{
-        Compare, Founder, Founders, Founding, FoundingId, Introduce, Propose, Report, View,
+        AskPermit, Compare, Founder, Founders, Founding, FoundingId, Introduce, Propose, Report, View,
         accept::{Findings, names},
         discovery::Discovery,
+        permit::PermitState,
         plan::{PeerReply, Planner, Step, Wait},
     },
     raft_handle::RaftHandle,
@@ -79,6 +81,7 @@ pub async fn run(starter: Arc<RaftStarter>) {
             entry.parameters = Some(json!({ "nodes": nodes }).to_string());
             context.audit.record(entry);
             begin_with_newest_level(context, &node).await;
+            record_names(&node, &context.founders).await;
         }
         Err(InitializeError::AlreadyInitialized) => {}
         Err(error) => problems.note_error(error.code(), &error),
@@ -121,6 +124,7 @@ async fn agree(raft: &RaftHandle, context: &Context) -> Arc<Founding> {
     let founders = &context.founders;
     founders.note(NOBODY, None);
     founders.wait_for(None);
+    founders.use_up_permit().await;
     founding
 }
 
@@ -175,10 +179,12 @@ async fn round(context: &Context, began: Instant) -> Option<Arc<Founding>> {
         });
         return propose(founders, transport, &founding).await.then_some(founding);
     }
+    let permit = founders.read_permit().await;
     let replies = query(founders, transport, &discovery).await;
     let planner = Planner {
         local: &founders.local,
         rule,
+        permit,
         discovery: &discovery,
         replies: &replies,
         waited: began.elapsed(),
@@ -209,7 +215,7 @@ fn may_have_run(context: &Context) -> bool {
     Duration::from_millis(unix_ms()) > valid_from + NEW_CERTIFICATE
 }
 
-/// Queries the view and report of every node that was discovered or has called.
+/// Queries the view, report and permit of every node that was discovered or has called.
 async fn query(
     founders: &Founders,
     transport: &Transport,
@@ -221,7 +227,12 @@ async fn query(
     let asked = nodes.into_iter().map(|node| async move {
         let report = transport.call::<Compare>(node, &(), CallCtx::timeout(CALL_TIMEOUT));
         let introduced = introduce_to(founders, transport, node);
-        let (view, report) = tokio::join!(introduced, report);
+        let permit = transport.call::<AskPermit>(node, &(), CallCtx::timeout(CALL_TIMEOUT));
+        let (view, report, permit) = tokio::join!(introduced, report, permit);
+        let permit = match permit {
+            Err(error) if error.code() == "unknown-method" => PermitState::Usable,
+            permit => permit.ok()?,
+        };
         let report = match report {
             Ok(report) => report,
             Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => None,
@@ -236,6 +247,7 @@ async fn query(
                 instance,
                 view,
                 report,
+                permit,
             },
         ))
     });
@@ -257,6 +269,15 @@ async fn found(context: &Context, others: BTreeMap<NodeId, Founder>) -> Option<A
             return None;
         }
     };
+    if let Err(error) = founders.reserve_permit().await {
+        let message = format!(
+            "this node founds no cluster, because it cannot mark its permit in {} as used: {error}; make room there, or \
+             run `rivven-node found --data-dir DIR` once",
+            context.config.tls_dir.display()
+        );
+        founders.note(NOBODY, Some(Problem::new(ProblemKind::FoundingOff, message)));
+        return None;
+    }
     let founding = Founding::new(FoundingId::at(unix_ms(), random), all);
     // This node accepts first, so that it proposes the same founding again after a restart.
     if let Err(rejection) = Arc::clone(founders).proposed(local.node, founding).await {
@@ -313,8 +334,8 @@ async fn propose(founders: &Founders, transport: &Transport, founding: &Founding
     let missing: Vec<NodeId> = join_all(calls).await.into_iter().flatten().collect();
     if !missing.is_empty() {
         let text = format!(
-            "every founder has to accept the founding; waiting for {}. If one is gone for good, stop the founders and \
-             start them with empty data directories, and keep the former ones",
+            "every founder has to accept the founding; waiting for {}. If one is gone for good, stop the founders, \
+             start them with empty data directories, keep the former ones, and run `rivven-node found --data-dir DIR`",
             names(&missing)
         );
         founders.wait_for(Some(text));

@@ -5,6 +5,7 @@
 //!   identified by certificate, at the addresses in `raft.peers`, one address each ([`Rule`]).
 //! - The lowest id proposes a founding with a random id once all founders have answered, all agree on the same set, and
 //!   no node that answers belongs to a founding already (`plan`).
+//! - It proposes only after a one-time act of an operator (`permit`).
 //! - Each data directory accepts at most one founding in its lifetime. It does so durably before it answers, and only
 //!   if the node would have proposed the same founders (`accept`).
 //! - The lowest id initialises Raft only after all founders have accepted. A node takes part in Raft only after it has
@@ -20,6 +21,7 @@ pub(super) mod discovery;
 pub(crate) mod file;
 mod founders;
 pub(crate) mod other_side;
+pub(crate) mod permit;
 pub(super) mod plan;
 mod resolver;
 pub(crate) mod rival;
@@ -41,6 +43,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::founders::Founders;
 pub use self::other_side::Sides;
+use self::permit::PermitState;
 pub(crate) use self::resolver::Resolver;
 pub use self::starts::Starts;
 
@@ -207,4 +210,6 @@ methods! {
     pub(crate) Propose = 0x0202, "cluster.found", Control, MAX_MESSAGE => 0, Founding => ();
     /// Call that requests a [`Report`]. Nodes of earlier releases do not know it; only their [`View`] counts.
     pub(crate) Compare = 0x0205, "cluster.compare-founders", Control, 0 => MAX_MESSAGE, () => Option<Report>;
+    /// Call that requests a [`PermitState`]. Nodes of release 0.1 do not know it, and need no permit.
+    pub(crate) AskPermit = 0x0248, "cluster.permit", Control, 0 => 16, () => PermitState;
 }

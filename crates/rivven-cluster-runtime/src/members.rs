@@ -1,6 +1,5 @@
 //! [`Members`]: the cluster members as seen by this node's failure detector.
 
-mod admission;
 pub(super) mod changes;
 mod connect;
 mod peer_check;

@@ -10,6 +10,9 @@ use crate::{
     },
 };
 
+/// Settings of release 0.1 that have no effect. They are skipped, so that one file serves for an upgrade and its rollback.
+const RETIRED: [&str; 2] = ["cluster.raft.found", "cluster.raft.admit"];
+
 /// Visitor of the schema that assigns the values found in the document.
 pub(super) struct Reader {
     frames: Vec<Frame>,
@@ -133,7 +136,8 @@ impl Frame {
 
     /// Reports the first entry that the schema does not know.
     fn finish(self) -> Result<(), ConfigError> {
-        let Some(entry) = self.entries.first() else {
+        let is_unknown = |entry: &&Entry| !RETIRED.contains(&self.child(&entry.key).as_str());
+        let Some(entry) = self.entries.iter().find(is_unknown) else {
             return Ok(());
         };
         if entry.key.is_empty() && self.path.is_empty() {

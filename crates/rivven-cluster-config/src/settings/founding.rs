@@ -2,15 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::yaml::value::Choice;
-
-/// Founders of the cluster, and the nodes that may join it: `founders`, `found` and `admit` in the section `raft`.
+/// Founders of the cluster: `founders` in the section `raft`.
 ///
 /// ```
-/// use rivven_cluster::{ClusterConfig, Found};
+/// use rivven_cluster::ClusterConfig;
 /// let mut config = ClusterConfig::new(2);
 /// config.founding.founders = Some(3);
-/// assert_eq!(config.founding.found, Found::Auto);
 /// config.validate()?;
 /// # Ok::<(), rivven_cluster::ConfigError>(())
 /// ```
@@ -23,43 +20,6 @@ pub struct FoundingSection {
     /// Entries of `raft.peers` are then only addresses to contact, and one name may resolve to several nodes. Default:
     /// none; the founders are this node and the nodes in `raft.peers`, one address each.
     pub founders: Option<u32>,
-    /// `raft.found`: permission of this node to found a cluster. Default [`Found::Auto`].
-    pub found: Found,
-    /// `raft.admit`: the nodes that this node lets join. The same on every node. Default [`Admit::Any`].
-    pub admit: Admit,
-}
-
-/// Nodes that may join a cluster.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Admit {
-    /// Every node with a certificate of the cluster, unless it was removed.
-    #[default]
-    Any,
-    /// The founders, and the nodes that an operator has named with `rivven-node member add`.
-    Named,
-}
-
-impl Choice for Admit {
-    const ALL: &'static [(&'static str, Self)] = &[("any", Self::Any), ("named", Self::Named)];
-}
-
-/// Permission of a node with an empty data directory to found a cluster.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Found {
-    /// Founds a cluster if the node is a founder and finds no existing cluster.
-    #[default]
-    Auto,
-    /// Never founds a cluster, only joins one.
-    ///
-    /// For an established cluster whose disks may be lost together: founders that all restart with empty disks would
-    /// otherwise found an empty cluster next to the survivors of the old one.
-    Never,
-}
-
-impl Choice for Found {
-    const ALL: &'static [(&'static str, Self)] = &[("auto", Self::Auto), ("never", Self::Never)];
 }
 
 /// Rule that determines the founders of a cluster.
@@ -69,7 +29,7 @@ pub enum Rule {
     Peers,
     /// The ids from 1 to this number: `raft.founders`.
     Count(u64),
-    /// This node founds no cluster, only joins one: `raft.found: never`.
+    /// The node founds no cluster, and only joins one. Only nodes of release 0.1 report this rule.
     Never,
 }
 
@@ -95,18 +55,30 @@ mod tests {
         check("node_id: 1", Rule::Peers);
         check("node_id: 1, raft: {founders: 1}", Rule::Peers);
         check("node_id: 1, raft: {founders: 1, peers: ['a:1']}", Rule::Count(1));
-        check("node_id: 4, raft: {founders: 3, found: auto}", Rule::Count(3));
-        check("node_id: 1, raft: {founders: 3, found: never}", Rule::Never);
+        check("node_id: 4, raft: {founders: 3}", Rule::Count(3));
         for (text, expected) in [
             ("founders: 0", "write a number from 1 to 15"),
             ("founders: 16", "write a number from 1 to 15"),
             ("founders: [1, 2]", "expected a whole number"),
-            ("found: no", "expected `auto` or `never`"),
         ] {
             let error = verdict(&format!("node_id: 1, raft: {{{text}}}"))
                 .unwrap_err()
                 .to_string();
             assert!(error.contains(expected), "{expected:?} is not in:\n{error}");
         }
+    }
+
+    #[test]
+    fn the_retired_settings_of_release_0_1_load_and_have_no_effect() {
+        let plain = verdict("node_id: 1, raft: {founders: 3}").unwrap();
+        for retired in ["found: never, admit: named", "found: auto, admit: any", "found: "] {
+            let mut config = verdict(&format!("node_id: 1, raft: {{founders: 3, {retired}}}")).unwrap();
+            config
+                .apply_env([("RIVVEN_CLUSTER__RAFT__FOUND", "never")])
+                .unwrap();
+            assert_eq!(config.to_yaml(), plain.to_yaml(), "{retired}");
+        }
+        let misplaced = verdict("node_id: 1, admit: named").unwrap_err().to_string();
+        assert!(misplaced.contains("unknown key `admit`"), "{misplaced}");
     }
 }

@@ -52,7 +52,6 @@ pub(super) fn decide(
     }
     let proposed = founding.instances();
     match (report.rule, &findings.resolved) {
-        (Rule::Never, _) => refuse(founds_nothing(local.node)),
         // With `raft.founders`, the ids alone determine the founders, whatever the addresses resolve to.
         (Rule::Count(count), _) if proposed.keys().copied().eq(1..=count) => match founding.names(local) {
             true => Ok(Decision::Accept),
@@ -67,9 +66,11 @@ pub(super) fn decide(
             let theirs = Rule::Count(proposed.len() as u64);
             refuse(rules_differ((local.node, rule), (proposer, theirs)))
         }
-        (Rule::Peers, None) => Err(Rejection::new("founders-unknown", looking)),
-        (Rule::Peers, Some(resolved)) if *resolved == proposed => Ok(Decision::Accept),
-        (Rule::Peers, Some(resolved)) => refuse(differ(local.node, resolved, proposer, &proposed)),
+        (Rule::Peers | Rule::Never, None) => Err(Rejection::new("founders-unknown", looking)),
+        (Rule::Peers | Rule::Never, Some(resolved)) if *resolved == proposed => Ok(Decision::Accept),
+        (Rule::Peers | Rule::Never, Some(resolved)) => {
+            refuse(differ(local.node, resolved, proposer, &proposed))
+        }
     }
 }
 
@@ -134,9 +135,7 @@ pub(super) fn rules_differ(mine: (NodeId, Rule), theirs: (NodeId, Rule)) -> Prob
 fn founds_nothing(node: NodeId) -> Problem {
     Problem::new(
         ProblemKind::FoundingOff,
-        format!(
-            "node {node} has `raft.found: never` and founds no cluster; remove the setting there until the cluster exists"
-        ),
+        format!("node {node} runs an earlier release, and is configured to found no cluster; upgrade it"),
     )
 }
 

@@ -19,10 +19,11 @@ use tokio::{
 };
 
 use super::{
-    Compare, Founding, Introduce, Propose, Report, View,
+    AskPermit, Compare, Founding, Introduce, Propose, Report, View,
     accept::{Decision, Findings, decide, judge, other_founding},
     file,
     other_side::{OtherSide, Sides},
+    permit::{Permit, PermitState},
     rival::{History, Rivals},
 };
 use crate::{Problem, ProblemKind, StartError, catalogue::problems::Problems};
@@ -39,6 +40,9 @@ pub struct Founders {
     pub(crate) local: LocalIdentity,
     path: PathBuf,
     tasks: TaskGroup,
+    pub(crate) permit: Arc<Permit>,
+    /// State of the permit when it was last read.
+    permit_state: Mutex<PermitState>,
     findings: Mutex<Findings>,
     accepted: watch::Sender<Option<Arc<Founding>>>,
     /// Serialises acceptances, from the decision to the disk write.
@@ -68,7 +72,12 @@ impl Founders {
     ///
     /// # Errors
     /// The file of the founding cannot be read.
-    pub fn open(local: LocalIdentity, data_dir: &Path, tasks: TaskGroup) -> Result<Self, StartError> {
+    pub fn open(
+        local: LocalIdentity,
+        data_dir: &Path,
+        tls_dir: &Path,
+        tasks: TaskGroup,
+    ) -> Result<Self, StartError> {
         let path = data_dir.join(file::FOUNDING_FILE);
         let accepted = file::read(&path, &local)?.map(Arc::new);
         if let Some(founding) = &accepted {
@@ -76,7 +85,10 @@ impl Founders {
             file::write(&path, &local, founding).map_err(|cause| StartError::file(&path, cause))?;
         }
         let problems = Problems::new(local.node);
+        let permit = Permit::open(local.clone(), data_dir, tls_dir);
         Ok(Self {
+            permit_state: Mutex::new(permit.state()),
+            permit: Arc::new(permit),
             local,
             path,
             tasks,
@@ -112,6 +124,35 @@ impl Founders {
             let report = compared.report();
             async move { Ok(report) }
         });
+        let asked = Arc::clone(self);
+        router.register::<AskPermit, _, _>(move |_caller, ()| {
+            let state = *lock(&asked.permit_state);
+            async move { Ok(state) }
+        });
+    }
+
+    /// Reads the state of the permit again.
+    pub(crate) async fn read_permit(&self) -> PermitState {
+        let permit = Arc::clone(&self.permit);
+        let state = self.tasks.blocking(move || permit.state()).await;
+        let mut known = lock(&self.permit_state);
+        *known = state.unwrap_or(*known);
+        *known
+    }
+
+    /// Reserves the permit for a founding that this node is about to propose.
+    pub(crate) async fn reserve_permit(&self) -> io::Result<()> {
+        let permit = Arc::clone(&self.permit);
+        let reserved = self.tasks.blocking(move || permit.reserve()).await;
+        reserved.unwrap_or_else(|error| Err(io::Error::other(error.to_string())))
+    }
+
+    /// Uses up the permit and the order, once this node has a founding.
+    pub(crate) async fn use_up_permit(&self) {
+        *lock(&self.permit_state) = PermitState::Used;
+        let permit = Arc::clone(&self.permit);
+        // Fails only when the node stops.
+        let _ = self.tasks.blocking(move || permit.use_up()).await;
     }
 
     /// Accepted founding, if any.

@@ -13,6 +13,7 @@ use super::{
     Founder, Founding, Instances, Report, View,
     accept::{differ, names, rules_differ},
     discovery::Discovery,
+    permit::PermitState,
 };
 use crate::{Problem, ProblemKind};
 
@@ -25,6 +26,7 @@ pub(super) const ALONE_AFTER: Duration = Duration::from_secs(5);
 pub(crate) struct Planner<'a> {
     pub(crate) local: &'a LocalIdentity,
     pub(crate) rule: Rule,
+    pub(crate) permit: PermitState,
     pub(crate) discovery: &'a Discovery,
     /// Nodes that answered in this round.
     pub(crate) replies: &'a BTreeMap<NodeId, PeerReply>,
@@ -34,13 +36,14 @@ pub(crate) struct Planner<'a> {
     pub(crate) may_have_run: bool,
 }
 
-/// Answer of a node: its view and report.
+/// Answer of a node: its view, report and permit.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerReply {
     pub(crate) instance: InstanceId,
     pub(crate) view: View,
     /// `None` for nodes of earlier releases.
     pub(crate) report: Option<Report>,
+    pub(crate) permit: PermitState,
 }
 
 /// Next step.
@@ -83,9 +86,15 @@ impl Planner<'_> {
                 "node {node} has accepted a founding of nodes {all}; waiting for the proposal to this node"
             ));
         }
+        // A node that has belonged to a cluster misses its data, and not the other founders.
+        let is_ordered = |reply: &PeerReply| reply.permit == PermitState::Ordered;
+        if self.permit == PermitState::Used && !self.replies.values().any(is_ordered) {
+            return Step::Wait(self.founds_none(self.local.node, self.permit));
+        }
         match self
             .founders()
             .and_then(|founders| self.agreed(&founders).map(|()| founders))
+            .and_then(|founders| self.permitted(&founders).map(|()| founders))
         {
             Ok(founders) => self.propose(&founders),
             Err(wait) => Step::Wait(wait),
@@ -95,18 +104,8 @@ impl Planner<'_> {
     /// Founders, including this node, once each has answered.
     pub(crate) fn founders(&self) -> Result<Instances, Wait> {
         match self.rule {
-            Rule::Peers => self.founders_by_peers(),
+            Rule::Peers | Rule::Never => self.founders_by_peers(),
             Rule::Count(count) => self.founders_by_count(count),
-            Rule::Never if !self.discovery.all_tried() => {
-                Err(Wait::For("looking for the cluster to join".into()))
-            }
-            Rule::Never => Err(Wait::NeedsOperator(Problem::new(
-                ProblemKind::FoundingOff,
-                "this node belongs to no cluster, and `raft.found: never` lets it found none; it joins a member that \
-                 answers at an address in `raft.peers`. If a volume is not mounted, start it with its own data \
-                 directory. If every member has lost its data, restore a backup, or remove the setting \
-                 to begin with an empty cluster",
-            ))),
         }
     }
 
@@ -288,6 +287,37 @@ impl Planner<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Checks that an operator wants a new cluster.
+    fn permitted(&self, founders: &Instances) -> Result<(), Wait> {
+        let others = self.replies.iter().map(|(node, reply)| (*node, reply.permit));
+        let mut permits: BTreeMap<NodeId, PermitState> = others.collect();
+        permits.insert(self.local.node, self.permit);
+        permits.retain(|node, _| founders.contains_key(node));
+        if permits.values().any(|permit| *permit == PermitState::Ordered) {
+            return Ok(());
+        }
+        let used = permits.iter().find(|(_, permit)| **permit == PermitState::Used);
+        let of_proposer = permits.first_key_value();
+        let obstacle = used.or(of_proposer.filter(|(_, permit)| **permit != PermitState::Usable));
+        obstacle.map_or(Ok(()), |(node, permit)| Err(self.founds_none(*node, *permit)))
+    }
+
+    fn founds_none(&self, node: NodeId, permit: PermitState) -> Wait {
+        if !self.discovery.all_tried() {
+            return Wait::For("looking for an existing cluster".into());
+        }
+        Wait::NeedsOperator(Problem::new(
+            ProblemKind::FoundingOff,
+            format!(
+                "this node belongs to no cluster, and founds none, because node {node} {}. If the cluster exists, start \
+                 this node with its own data directory, or name a running member in `raft.peers`. If every member has \
+                 lost its data, restore a backup. To begin a new, empty cluster, run `rivven-node found --data-dir DIR` \
+                 once",
+                permit.describe()
+            ),
+        ))
     }
 
     fn propose(&self, founders: &Instances) -> Step {

@@ -182,7 +182,7 @@ impl Rivals {
         rival.comparison = Some(format!(
             "node {me} has {}, node {peer} has {}: these are two clusters under one certificate authority{effect}; \
              stop the nodes of the unwanted one, move their data directories away and keep them, and give the nodes their \
-             earlier ones back, or empty ones with `raft.found: never`",
+             earlier ones back, or empty ones",
             mine.describe(now_ms),
             theirs.describe(now_ms)
         ));

@@ -18,6 +18,7 @@ use super::{
     Founder, Founding, FoundingId, Report, View,
     accept::{Decision, Findings, decide},
     discovery::Discovery,
+    permit::PermitState,
     plan::{PeerReply, Planner, Step, Wait},
 };
 
@@ -275,6 +276,7 @@ impl World {
             instance: host.local.instance,
             view: host.accepted.clone().map_or(resolved, View::Accepted),
             report: process.findings.report.clone(),
+            permit: PermitState::Usable,
         };
         let asker = self.hosts.get_mut(&node).unwrap().process.as_mut().unwrap();
         if let (true, Activity::Query(_, answers)) = (answered, &mut asker.activity) {
@@ -296,6 +298,7 @@ impl World {
         let planner = Planner {
             local: &host.local,
             rule: host.rule,
+            permit: PermitState::Usable,
             discovery: &process.discovery,
             replies: &replies,
             waited: self.now - process.began,

@@ -15,7 +15,6 @@ use std::{
 
 use futures_util::{FutureExt as _, future::join_all};
 use rivven_cluster_client::client::founding::FoundingAnswer;
-use rivven_cluster_config::Admit;
 use rivven_cluster_state::published::Published;
 use rivven_raft::Consistency;
 use rivven_transport::{
@@ -27,9 +26,9 @@ use rivven_types::{BootEpoch, InstanceId, NodeId, internal::lock};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::admission::{JOIN_METHOD, check_named};
 use crate::{
     ProblemKind,
+    admission::{JOIN_METHOD, check_named},
     context::Context,
     founding::{
         Founders, FoundingId, Introduce, MAX_MESSAGE, Starts, View,
@@ -40,11 +39,12 @@ use crate::{
 
 /// Methods that are allowed between any two nodes, even nodes of separately founded clusters. These methods change no
 /// replicated data. They serve to detect and report a mismatch between the nodes, or to get a certificate.
-const UNCHECKED: [&str; 11] = [
+const UNCHECKED: [&str; 12] = [
     "cluster.greet",
     "cluster.introduce",
     "cluster.found",
     "cluster.compare-founders",
+    "cluster.permit",
     "cluster.ping",
     "cluster.clock",
     "cluster.health",
@@ -254,7 +254,7 @@ impl PeerCheck {
     ) -> PeerVerdict<Rejection> {
         let founding = self.founding_of_caller(transport, caller, method);
         let node = caller.peer.node;
-        if method != JOIN_METHOD || !self.needs_name(node) {
+        if method != JOIN_METHOD || self.is_member(node) {
             return founding;
         }
         let this = Arc::clone(self);
@@ -262,27 +262,16 @@ impl PeerCheck {
             if let Some(founding) = founding {
                 founding.await?;
             }
-            let parts = (
-                this.founders.accepted(),
-                upgrade(&this.raft),
-                upgrade(&this.published),
-            );
-            let (Some(founding), Some(raft), Some(published)) = parts else {
-                return Err(Rejection::new("no-leader", "this node is not a member yet"));
-            };
-            check_named(node, &founding, &raft, &published).await
+            let raft = upgrade(&this.raft);
+            let raft = raft.ok_or_else(|| Rejection::new("no-leader", "this node is not a member yet"))?;
+            check_named(node, &this.founders, &raft).await
         };
         Some(verdict.boxed())
     }
 
-    /// Whether this node admits only named nodes, and does not know `node` as a member.
-    fn needs_name(&self, node: NodeId) -> bool {
-        let admits_any = upgrade(&self.context).is_some_and(|context| context.config.admit == Admit::Any);
-        let is_member = || {
-            let status = upgrade(&self.raft)?.get()?.status();
-            Some(status.voters.contains(&node) || status.learners.contains(&node))
-        };
-        !admits_any && is_member() != Some(true)
+    fn is_member(&self, node: NodeId) -> bool {
+        let status = upgrade(&self.raft).and_then(|raft| Some(raft.get()?.status()));
+        status.is_some_and(|status| status.voters.contains(&node) || status.learners.contains(&node))
     }
 
     fn founding_of_caller(

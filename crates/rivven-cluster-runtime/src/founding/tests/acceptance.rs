@@ -69,7 +69,6 @@ fn a_founding_is_accepted_only_by_those_who_see_the_same() {
         &[(2, 2), (3, 3)],
         Err("founders-differ"),
     );
-    check(Rule::Never, Some(THREE), 1, THREE, Err("founding-off"));
 }
 
 #[test]

@@ -26,7 +26,7 @@ fn a_founding_remembers_a_bounded_number_of_those_given_up_and_so_does_its_file(
 async fn an_acceptance_survives_a_restart_and_belongs_to_its_directory() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("founding.json");
-    let open = |local| Founders::open(local, dir.path(), TaskGroup::current());
+    let open = |local| Founders::open(local, dir.path(), dir.path(), TaskGroup::current());
     let founders = Arc::new(open(local()).unwrap());
     founders.set_findings(Findings {
         resolved: Some(set(THREE)),
@@ -93,7 +93,7 @@ async fn an_acceptance_survives_failed_syncs_and_power_cuts() {
         disk.fail_syncs(2 + seed % 4);
         let mut known: Option<Founding> = None;
         for life in 0..8_u8 {
-            if let Ok(founders) = Founders::open(local(), disk.path(), TaskGroup::current()) {
+            if let Ok(founders) = Founders::open(local(), disk.path(), disk.path(), TaskGroup::current()) {
                 let founders = Arc::new(founders);
                 founders.set_findings(Findings {
                     resolved: None,

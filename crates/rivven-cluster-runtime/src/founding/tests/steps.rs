@@ -15,6 +15,17 @@ use crate::founding::{
 /// Next step of node 2 with the rule `rule`, `waited` after it started the discovery. `peers` lists the configured
 /// addresses with the nodes that answered there, `others` the known nodes with their rules and views.
 fn next(rule: Rule, peers: &[(&str, &[NodeId])], others: &[(NodeId, Rule, View)], waited: Duration) -> Step {
+    next_with([PermitState::Usable; 3], rule, peers, others, waited)
+}
+
+/// [`next`] with the permits of the nodes 1 to 3.
+fn next_with(
+    permits: [PermitState; 3],
+    rule: Rule,
+    peers: &[(&str, &[NodeId])],
+    others: &[(NodeId, Rule, View)],
+    waited: Duration,
+) -> Step {
     let now = Instant::now();
     let mut discovery = Discovery::new(peers.iter().map(|(name, _)| name.parse().unwrap()));
     for (name, nodes) in peers {
@@ -34,12 +45,14 @@ fn next(rule: Rule, peers: &[(&str, &[NodeId])], others: &[(NodeId, Rule, View)]
             instance: instance(u8::try_from(*node).unwrap()),
             view: view.clone(),
             report: Some(report(*rule)),
+            permit: permits[usize::try_from(*node).unwrap() - 1],
         };
         (*node, reply)
     };
     let planner = Planner {
         local: &local(),
         rule,
+        permit: permits[1],
         discovery: &discovery,
         replies: &others.iter().map(reply).collect(),
         waited,
@@ -108,12 +121,6 @@ fn a_node_that_counts_founders_says_for_whom_it_waits() {
         &[looking(1, Rule::Count(2))],
         ("founders-differ", &[told]),
     );
-    check(
-        Rule::Never,
-        &[("r:1", &[2])],
-        &[],
-        ("founding-off", &["`raft.found: never`"]),
-    );
 }
 
 #[test]
@@ -155,7 +162,7 @@ fn a_node_without_a_number_of_founders_says_what_is_missing() {
         Rule::Peers,
         &[("a:1", &[3])],
         &[looking(3, Rule::Never)],
-        ("founding-off", &["node 3 has `raft.found"]),
+        ("founding-off", &["node 3 runs an earlier release"]),
     );
 }
 
@@ -181,10 +188,50 @@ fn a_node_founds_when_all_agree_and_joins_whatever_exists() {
     );
     // Node 2 lost its disk, or is no founder: it joins, whatever its settings.
     let exists = founding(7, &[(1, 1), (2, 8), (3, 3)]);
-    for rule in [Rule::Peers, Rule::Count(3), Rule::Count(1), Rule::Never] {
+    for rule in [Rule::Peers, Rule::Count(3), Rule::Count(1)] {
         let met = [(3, Rule::Peers, View::Accepted(exists.clone()))];
         let step = next(rule, &[("c:1", &[3]), ("d:1", &[])], &met, Duration::ZERO);
         assert_eq!(step, Step::Join(vec![(3, exists.clone())]), "{rule:?}");
+    }
+}
+
+#[test]
+fn founders_need_an_order_or_the_permit_of_the_lowest_id_and_no_used_one() {
+    use PermitState::{Expired, Missing, OfLowerNode, Ordered, ReadOnly, Usable, Used};
+    let both = [(3, Rule::Peers, View::Resolved(set(&[(2, 2), (3, 3)])))];
+    let refusal = |own, other| match next_with(
+        [Missing, own, other],
+        Rule::Peers,
+        &[("c:1", &[3])],
+        &both,
+        Duration::ZERO,
+    ) {
+        Step::Found(_) => None,
+        Step::Wait(Wait::NeedsOperator(problem)) if problem.code == "founding-off" => Some(problem.message),
+        step => panic!("{step:?}"),
+    };
+    for (own, other) in [
+        (Usable, OfLowerNode),
+        (Usable, Missing),
+        (Ordered, Used),
+        (Used, Ordered),
+        (Missing, Ordered),
+    ] {
+        assert_eq!(refusal(own, other), None);
+    }
+    for (own, other, cause) in [
+        (Used, OfLowerNode, "node 2 has used"),
+        (Usable, Used, "node 3 has used"),
+        (Missing, Usable, "node 2 has no permit"),
+        (Expired, OfLowerNode, "older than a week"),
+        (ReadOnly, OfLowerNode, "read-only"),
+        (OfLowerNode, OfLowerNode, "node 2 is not the lowest id"),
+    ] {
+        let message = refusal(own, other).unwrap();
+        assert!(
+            message.contains(cause) && message.contains("rivven-node found"),
+            "{message}"
+        );
     }
 }
 
@@ -208,6 +255,7 @@ fn a_node_that_founds_alone_first_looks_for_a_cluster() {
         let planner = Planner {
             local: &first,
             rule: Rule::Count(1),
+            permit: PermitState::Usable,
             discovery: &discovery,
             replies: &BTreeMap::new(),
             waited,
