@@ -59,7 +59,6 @@ pub async fn doctor(monitor: &Monitor, reporter: &Reporter, instruments: &Instru
     );
     let asked = monitor.context.local.node;
     let mut checks = checks::of(&answers, &Users::of(monitor), unix_ms() / 1_000);
-    checks.extend(checks::founding(&health));
     checks.extend(checks::gossip(health));
     // Checks of the same state keep their order.
     checks.sort_by_key(|check| (std::cmp::Reverse(check.state), check.command.is_empty()));

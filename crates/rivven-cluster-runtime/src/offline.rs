@@ -25,6 +25,7 @@ use crate::{
     founding::{
         Founder, Founding, FoundingId,
         file::{self, FOUNDING_FILE},
+        permit::{ORDER_FILE, Permit},
         starts,
     },
 };
@@ -135,7 +136,7 @@ pub struct Recovered {
 /// The data directory must be absent or empty, and may be a mount point. No node starts with a part of the restored
 /// files; repeat an interrupted restore. Nodes of the old cluster in the restored state are
 /// excluded by their data directories, and the controller reassigns their partitions as if their disks were lost.
-/// Blocks for about as long as reading and writing the backup twice takes.
+/// Finalises feature level 10. Blocks for about as long as reading and writing the backup twice takes.
 ///
 /// # Errors
 /// [`OfflineError`]; no files are left behind.
@@ -156,7 +157,7 @@ pub async fn restore_from(config: ClusterConfig, backup: &Path, ca: &Path) -> Re
 /// That includes those that were revoked after the backup. `ca` defaults to the authority in the node's TLS directory.
 ///
 /// The restored node has a new founding, so no node joins with its old data directory, and a client that has used the old
-/// cluster must restart. If the old cluster still runs, the smaller one of the two gives way. Finalises feature level 9.
+/// cluster must restart. If the old cluster still runs, the smaller one of the two gives way.
 ///
 /// # Errors
 /// As [`restore_from`]; also if the certificates belong to another cluster.
@@ -304,7 +305,9 @@ async fn restore_checked(
     let random = random_bytes().map_err(StartError::from)?;
     let partial = PartialDir::create(&config.data_dir, cluster, node, random)?;
     let refounding = restore_into(partial.dir(), addr, (backup, authorities.as_ref()), is_in_place).await?;
+    let permit = Permit::open(local(partial.dir()), &config.data_dir, &config.tls_dir);
     partial.finish()?;
+    permit.use_up();
     let file = backup.display().to_string();
     AuditLog::new(node, config.audit).record_command("backup.restore", file);
     Ok(Restored {
@@ -338,6 +341,20 @@ async fn restore_into(
     };
     found(dir, FOUNDING_FILE, addr, None)?;
     Ok(refounding)
+}
+
+/// Orders the node in `data_dir` to found a new, empty cluster with the other founders, as `rivven-node found` does. The
+/// node may be running. Nodes whose certificates come from `identity::write_cluster` need no order.
+///
+/// Call this once for a cluster, at the request of an operator. A program that calls it at every start founds a second
+/// cluster when its volumes are missing. A node that has or finds a cluster discards the order. Blocks.
+///
+/// # Errors
+/// The directory cannot be created or written.
+pub fn order_founding(data_dir: &Path) -> Result<(), OfflineError> {
+    let path = data_dir.join(ORDER_FILE);
+    let written = rivven_disk::create_dir(data_dir).and_then(|()| rivven_disk::replace(&path, &[], 0o644));
+    Ok(written.map_err(|cause| StartError::file(&path, cause))?)
 }
 
 /// Verifies everything that the node in `data_dir` reads on start: founding, log and newest snapshot. Changes nothing.

@@ -170,8 +170,8 @@ pub mod membership {
 /// Sections and errors of [`ClusterConfig`].
 pub mod configuration {
     pub use rivven_cluster_config::{
-        AdminSection, Admit, AnonymousAccess, ApiAccessSection, AuditSection, AuditTarget, BackupSection,
-        ConfigError, ConfigErrorKind, Found, FoundingSection, GossipSection, IssuerSection, MAX_CONFIG_BYTES,
+        AdminSection, AnonymousAccess, ApiAccessSection, AuditSection, AuditTarget, BackupSection,
+        ConfigError, ConfigErrorKind, FoundingSection, GossipSection, IssuerSection, MAX_CONFIG_BYTES,
         PartitioningSection, Profile, RaftSection, RecordsSection, Renewal, TlsSection, check_no_tilde,
     };
 }

@@ -151,7 +151,12 @@ impl LocalNode {
         let first_key = gossip_keys::bootstrap(&config.tls_dir)?;
         let keys = GossipKeys::open(first_key.clone(), dir.path(), &tasks)?;
         router.run_abandoned_on(tasks.clone());
-        let founders = Arc::new(Founders::open(local.clone(), dir.path(), tasks.clone())?);
+        let founders = Arc::new(Founders::open(
+            local.clone(),
+            dir.path(),
+            &config.tls_dir,
+            tasks.clone(),
+        )?);
         let check = serve_founding(&router, &founders, &starts);
         let stage = watch::Sender::new(Stage::Up);
         let parts = OpenedParts {

@@ -3,8 +3,8 @@
 //! A backup is restored as a new cluster with its own certificates, or [in place](restore_in_place) of a lost one.
 
 pub use rivven_cluster_runtime::offline::{
-    BackupContent, OfflineError, Recovered, Restored, check, check_restore, plan_recovery, read_backup,
-    recover, recover_configured, restore, restore_from, restore_in_place, verify_backup_from,
+    BackupContent, OfflineError, Recovered, Restored, check, check_restore, order_founding, plan_recovery,
+    read_backup, recover, recover_configured, restore, restore_from, restore_in_place, verify_backup_from,
 };
 pub use rivven_raft::{
     Backup, BackupReport, BackupSignature, DirCheck, LogCheck, LogPosition, MAX_REFOUNDINGS, MemberEntry,

@@ -79,7 +79,6 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
     findings.extend(drained(survey));
     findings.extend(releases::of(survey));
     findings.extend(settings::of(survey));
-    findings.extend(lone_founders(survey, group));
     speed::add_outcomes(survey, group, &mut findings);
     findings
 }
@@ -239,21 +238,6 @@ fn drained(survey: &Survey) -> Vec<HealthFinding> {
                  other nodes count it as stopped.",
             )
             .command(format!("rivven-node node resume {node}"))
-    });
-    findings.collect()
-}
-
-/// Information about members that would found a second cluster beside the others.
-fn lone_founders(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
-    let has_grown = group.voters.len() + group.learners.len() > 1;
-    let lone = survey
-        .reports()
-        .filter(|(_, report)| has_grown && report.founds_alone && report.member().is_some());
-    let findings = lone.map(|(node, _)| {
-        survey
-            .finding(ProblemKind::WouldFoundAgain, &[node])
-            .title(format!("node {node} would found a second cluster if it lost its disk"))
-            .message("Set `raft.found: never` in its configuration, name other members in `raft.peers`, and restart it.")
     });
     findings.collect()
 }

@@ -6,11 +6,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_config::{
-    Renewal,
-    settings::{AuditOutput, Rule},
-    validate::CheckedConfig,
-};
+use rivven_cluster_config::{Renewal, settings::AuditOutput, validate::CheckedConfig};
 use rivven_cluster_peers::{condition::Condition, report::PeerSummary};
 use rivven_cluster_runtime::{
     BuiltInRows, ProblemKind, ServiceFinding, ServiceStatus, context::Context, founding::Sides,
@@ -65,8 +61,6 @@ pub(super) struct NodeReport {
     pub(super) sides: Sides,
     /// Comparison with another cluster that this one gives way to.
     pub(super) gives_way: Option<String>,
-    /// Whether the node, with an empty data directory, would found a cluster without any other.
-    pub(super) founds_alone: bool,
     /// Time of the last scheduled backup, in seconds since 1970-01-01 UTC.
     pub(super) backup_s: Option<u64>,
     /// Condition that a node without a founding waits for.
@@ -367,11 +361,6 @@ impl Reporter {
             founding: status.founding_id,
             sides: context.founders.sides(),
             gives_way: context.founders.gives_way(),
-            founds_alone: match context.config.founding {
-                Rule::Peers => context.config.peers.is_empty(),
-                Rule::Count(count) => (count, context.local.node) == (1, 1),
-                Rule::Never => false,
-            },
             backup_s: status.backup.and_then(|backup| Some(backup.last?.taken_s)),
             waits: (!is_member).then(|| context.waiting_for()),
             age_s: monitor.peers.age().as_secs(),

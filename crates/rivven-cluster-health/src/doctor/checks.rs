@@ -43,19 +43,6 @@ pub(super) fn of(answers: &Answers, users: &Users, now_s: u64) -> Vec<HealthFind
     checks
 }
 
-/// Faults of nodes that would found a second cluster, which the verdict only mentions.
-pub(super) fn founding(health: &ClusterHealth) -> Vec<HealthFinding> {
-    let lone = health
-        .findings
-        .iter()
-        .filter(|found| found.kind() == Some(ProblemKind::WouldFoundAgain));
-    let faults = lone.map(|found| HealthFinding {
-        state: HealthState::Degraded,
-        ..found.clone()
-    });
-    faults.collect()
-}
-
 /// Fault if gossip is blocked. Gossip probes its port all the time, so the verdict already has that measurement.
 pub(super) fn gossip(health: ClusterHealth) -> Option<HealthFinding> {
     let mut findings = health.findings.into_iter();

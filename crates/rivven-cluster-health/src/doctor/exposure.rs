@@ -1,4 +1,4 @@
-//! Finds what a node leaves open: reads without a credential, joins without a name, and the key of the authority.
+//! Finds what a node leaves open: reads without a credential, and the key of the authority.
 //!
 //! These are notes and no faults, because released configurations have them, and scripts rely on the exit code of `doctor`.
 
@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_config::{Admit, validate::CheckedConfig};
+use rivven_cluster_config::validate::CheckedConfig;
 use rivven_cluster_runtime::{HealthState, shell_quoted};
 use rivven_transport::{TaskGroup, identity::CA_KEY_FILE};
 use rivven_types::NodeId;
@@ -31,8 +31,6 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) struct Exposure {
     /// Whether the node serves keys and records over HTTP without a credential.
     anonymous_reads: bool,
-    /// Whether the node lets any node with a certificate join.
-    admits_any: bool,
     /// File with the authority's key that the node's process can open.
     authority_key: Option<String>,
 }
@@ -75,7 +73,6 @@ impl ExposureProbe {
         let key = timeout(TIMEOUT, found).await.ok().flatten();
         Exposure {
             anonymous_reads: self.anonymous_reads.load(Ordering::Relaxed),
-            admits_any: config.admit == Admit::Any,
             authority_key: key.map(|path| path.display().to_string()),
         }
     }
@@ -93,25 +90,20 @@ fn key_places(config: &CheckedConfig) -> Vec<PathBuf> {
 /// Notes about the nodes that leave something open.
 pub(super) fn notes(measured: &[(NodeId, Exposure)]) -> Vec<HealthFinding> {
     let mut open_nodes = Vec::new();
-    let mut admitting_nodes = Vec::new();
     let mut nodes_by_key: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
     for (node, exposure) in measured {
         if exposure.anonymous_reads {
             open_nodes.push(*node);
-        }
-        if exposure.admits_any {
-            admitting_nodes.push(*node);
         }
         if let Some(key) = &exposure.authority_key {
             nodes_by_key.entry(key).or_default().push(*node);
         }
     }
     let reads = (!open_nodes.is_empty()).then(|| anonymous_reads(&open_nodes));
-    let joins = (!admitting_nodes.is_empty()).then(|| open_admission(&admitting_nodes));
     let keys = nodes_by_key
         .iter()
         .map(|(key, holders)| authority_key(key, holders));
-    reads.into_iter().chain(joins).chain(keys).collect()
+    reads.into_iter().chain(keys).collect()
 }
 
 fn anonymous_reads(open_nodes: &[NodeId]) -> HealthFinding {
@@ -122,18 +114,6 @@ fn anonymous_reads(open_nodes: &[NodeId]) -> HealthFinding {
             "Any process that reaches the admin address can read them. Give your readers a token, set `admin.anonymous: \
              metrics`, and restart the nodes one by one. A program that embeds a node calls \
              `AdminService::with_anonymous_access`. Probes and metrics stay open.",
-        )
-        .command("rivven-node config check FILE")
-        .run_on(machines)
-}
-
-fn open_admission(admitting_nodes: &[NodeId]) -> HealthFinding {
-    let machines = nodes(admitting_nodes);
-    let title = format!("any node with a certificate can join through {machines}");
-    HealthFinding::new("open-admission", HealthState::Healthy, admitting_nodes, title)
-        .message(
-            "A node that was started by mistake can become a voter. Set `raft.admit: named` on all nodes, and restart them \
-             one by one. A new node then waits for `rivven-node member add ID`.",
         )
         .command("rivven-node config check FILE")
         .run_on(machines)

@@ -55,8 +55,7 @@ pub enum ActionKind {
     /// Stop the second process that uses the id of the node.
     StopDuplicate,
     /// Two clusters are running, so stop all nodes of the unwanted cluster. Then start each of these nodes in one of
-    /// two ways: with its earlier data directory from the cluster that you keep, or with an empty data directory and
-    /// `raft.found: never`.
+    /// two ways: with its earlier data directory from the cluster that you keep, or with an empty data directory.
     StopOtherCluster,
     /// Restart the node with the newest copy of its own data directory.
     UseOwnDataDir,

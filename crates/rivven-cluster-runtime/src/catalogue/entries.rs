@@ -98,18 +98,13 @@ catalogue! {
         command: OnNode(CHECK_CONFIG),
         explains: &[NotFounded],
     }
-    /// This node or another founder has `raft.found: never`, and no cluster was found.
+    /// The data directory is empty, no cluster was found, and no operator has asked for a new one.
     FoundingOff("founding-off", Degraded, "it finds no cluster, and may found none") {
-        remedy: "make a member reachable, or start the node with its own data directory. If all members have lost their data, restore a backup, or remove `raft.found: never` to begin with an empty cluster",
+        remedy: "make a member reachable, or start the node with its own data directory. If all members have lost their data, restore a backup. To begin a new, empty cluster, run `rivven-node found --data-dir DIR` once",
         command: OnNode(CHECK_CONFIG),
         actions: &[UseOwnDataDir],
         last_resorts: &[RestoreBackup],
         explains: &[NotFounded],
-    }
-    /// A member of a larger cluster is configured as its only founder. After the loss of its disk it would found a second cluster.
-    WouldFoundAgain("would-found-again", Healthy, "it would found a second cluster if it lost its disk") {
-        remedy: "give it `raft.found: never`, and other members in `raft.peers`",
-        command: OnNode(CHECK_CONFIG),
     }
     /// Two nodes belong to different clusters under one certificate authority.
     OtherFounding("other-founding", Degraded, "two histories: it has met a node of another cluster with the same authority") {

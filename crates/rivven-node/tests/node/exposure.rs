@@ -2,13 +2,13 @@
 
 use std::fs;
 
-use rivven_cluster::{AnonymousAccess, ClusterConfig, Diagnosis, HealthState, configuration::Admit};
+use rivven_cluster::{AnonymousAccess, ClusterConfig, Diagnosis, HealthState};
 use rivven_node::harness::Harness;
 
 use crate::support::{LIMIT, options, program};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_names_the_nodes_with_open_reads_open_admission_or_the_key_of_the_authority() {
+async fn doctor_names_the_nodes_with_open_reads_or_the_key_of_the_authority() {
     let mut harness = Harness::prepare(options(3)).unwrap();
     // Node 1 has the defaults, and its TLS directory lies beside `ca.key`. Node 2 is an issuer. Node 3 is closed.
     let certs = harness.dir().join("tls");
@@ -20,7 +20,6 @@ async fn doctor_names_the_nodes_with_open_reads_open_admission_or_the_key_of_the
         let close = |config: &mut ClusterConfig| {
             config.tls_dir = Some(tls_dir);
             config.api_access.anonymous = AnonymousAccess::Metrics;
-            config.founding.admit = Admit::Named;
             config.tls.issuer.ca_key = (node == 2).then(|| issuer_key.clone());
             Ok(())
         };
@@ -41,7 +40,6 @@ async fn doctor_names_the_nodes_with_open_reads_open_admission_or_the_key_of_the
         nodes
     };
     assert_eq!(named("anonymous-reads"), [1]);
-    assert_eq!(named("open-admission"), [1]);
     assert_eq!(named("authority-key"), [1, 2]);
     harness.stop_all().await.unwrap();
 }
