@@ -33,8 +33,8 @@ pub(crate) enum MemberCommand {
     },
     /// Name a node that may join, readmit a removed node id, or override the configured role of a new node.
     ///
-    /// Unless the cluster has `raft.admit: named`, a node whose id was never a member joins without this command. Start
-    /// the node with a certificate, an empty data directory, and the addresses of members in the setting raft.peers.
+    /// The nodes of `cert init`, and nodes that have used a join token, join without this command. Start the node with a
+    /// certificate, an empty data directory, and the addresses of members in the setting raft.peers.
     Add {
         /// Role of the node. Default: the role in its configuration.
         #[arg(long, value_enum)]
