@@ -35,6 +35,8 @@ use super::{
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertCommand {
     /// Create a new cluster: its certificate authority, and a certificate and keys for each node.
+    ///
+    /// Each node's directory also gets a permit, with which these nodes found one cluster within a week.
     Init {
         /// Ids of the nodes, separated by commas.
         #[arg(long, value_delimiter = ',', required = true, value_name = "ID,…", value_parser = trimmed::<NodeId>)]
@@ -253,8 +255,9 @@ fn issue(
             dir.join(CERT_FILE).display()
         )),
         Issued::Added if holder.is_member() => out.line(format_args!(
-            "{holder}: give it {} as --tls-dir, or copy it to <data_dir>/tls",
-            dir.display()
+            "{holder}: give it {} as --tls-dir, or copy it to <data_dir>/tls; a new node also needs `rivven-node member add {}`",
+            dir.display(),
+            holder.id()
         )),
         Issued::Added => out.line(format_args!(
             "{holder}: give it {} as --tls-dir of commands such as `rivven-node kv`; `rivven-node context set` saves it",

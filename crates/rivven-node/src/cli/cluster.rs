@@ -1,6 +1,7 @@
-//! Commands about the cluster as a whole: its members, leader, settings, feature levels, quotas, states and gossip keys.
+//! Commands about the cluster as a whole: its founding, members, leader, settings, feature levels, quotas, states and gossip keys.
 
 pub(crate) mod feature;
+pub(crate) mod found;
 pub(crate) mod gossip_keys;
 pub(crate) mod leader;
 pub(crate) mod member;

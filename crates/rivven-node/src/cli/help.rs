@@ -6,7 +6,7 @@ use clap::Command;
 
 /// Commands by task, in the order of the help. A command that is not listed appears under "More".
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Run nodes", &["run", "config", "cert", "demo"]),
+    ("Run nodes", &["run", "config", "cert", "found", "demo"]),
     ("See how the cluster is", &["status", "doctor", "debug"]),
     (
         "Change the cluster",
@@ -236,6 +236,7 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
         "store replay",
         &["store replay records/set-aside/7-3-50-100-2.records"],
     ),
+    ("found", &["found --data-dir /var/lib/rivven"]),
     ("reset", &["reset --data-dir rivven-data/1"]),
     ("check", &["check --data-dir rivven-data/1"]),
     (

@@ -36,6 +36,7 @@ use self::{
     cert::CertCommand,
     cluster::{
         feature::{self, FeatureCommand},
+        found::{self, FoundArgs},
         gossip_keys::{self, GossipKeysCommand},
         leader::{self, LeaderCommand},
         member::{self, MemberCommand},
@@ -102,6 +103,7 @@ struct Cli {
 enum Command {
     /// Run one node until SIGTERM or Ctrl-C.
     Run(RunArgs),
+    Found(FoundArgs),
     /// Start three nodes, kill the leader, and show that no acknowledged write is lost.
     Demo {
         /// Keep the directory with logs and data.
@@ -274,6 +276,7 @@ pub fn main() -> ExitCode {
 fn run_command(command: Command, out: &mut Output) -> Result<(), Failure> {
     match command {
         Command::Run(args) => run::run(&args, out),
+        Command::Found(args) => found::run(&args, out),
         Command::Demo { keep } => demo::run(keep, out),
         Command::Cert(command) => cert::run(command, out),
         Command::Token(command) => token::run(command, out),

@@ -20,6 +20,7 @@ mod drain;
 mod drills;
 mod exposure;
 mod finalize;
+mod founding;
 #[cfg(target_os = "linux")]
 mod full_disk;
 mod groups;

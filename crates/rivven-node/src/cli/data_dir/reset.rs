@@ -23,7 +23,7 @@ const FORMER: &str = "former-";
 /// The order ensures that a node cannot start from a half-reset directory. A node refuses to start if it has no
 /// identity, but still has a Raft log or `founding.*` files (which record how the cluster was formed). So the identity
 /// files move first, and the Raft log and the `founding.*` files move last.
-const HISTORY: [&str; 18] = [
+const HISTORY: [&str; 19] = [
     "identity.json",
     "identity.copy",
     "snapshots",
@@ -36,6 +36,7 @@ const HISTORY: [&str; 18] = [
     "gossip.sha256",
     "gossip.peers",
     "quic.key",
+    "found.order",
     "log.progress",
     "log.journal",
     "founding.next.json",

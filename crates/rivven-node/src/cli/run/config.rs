@@ -1,9 +1,6 @@
 //! Configuration sources of a node, and `rivven-node config`.
 
-use std::{
-    io::{self, Write as _},
-    path::Path,
-};
+use std::path::Path;
 
 use rivven_cluster::ClusterConfig;
 
@@ -16,7 +13,7 @@ const ENV_PREFIX: &str = "RIVVEN_CLUSTER__";
 /// overrides the defaults.
 pub(crate) fn load(args: &RunArgs) -> Result<ClusterConfig, Failure> {
     let mut config = match &args.config {
-        Some(file) => read(file)?,
+        Some(file) => ClusterConfig::from_yaml_file(file)?,
         None => super::dev::config(),
     };
     config.apply_env(environment()?)?;
@@ -45,7 +42,7 @@ pub(crate) fn load(args: &RunArgs) -> Result<ClusterConfig, Failure> {
 
 /// Checks `file` with the environment applied, as `run` reads it.
 pub(crate) fn check(file: &Path, out: &mut Output) -> Result<(), Failure> {
-    let mut config = read(file)?;
+    let mut config = ClusterConfig::from_yaml_file(file)?;
     config.apply_env(environment()?)?;
     config.validate()?;
     out.line(format_args!(
@@ -55,28 +52,6 @@ pub(crate) fn check(file: &Path, out: &mut Output) -> Result<(), Failure> {
     out.fields(serde_json::json!({ "file": file.to_string_lossy() }));
     show(&config, out);
     Ok(())
-}
-
-/// Reads `file`, and warns of `found:` without a value. A template leaves that for an unset variable, where `never` may
-/// be meant. Earlier releases start with it, so it is no error.
-fn read(file: &Path) -> Result<ClusterConfig, Failure> {
-    let config = ClusterConfig::from_yaml_file(file)?;
-    // A pipe cannot be read twice.
-    let text = file
-        .is_file()
-        .then(|| std::fs::read_to_string(file).ok())
-        .flatten();
-    let document: Option<serde_json::Value> = text.and_then(|text| serde_saphyr::from_str(&text).ok());
-    if document
-        .is_some_and(|document| document.pointer("/cluster/raft/found") == Some(&serde_json::Value::Null))
-    {
-        let _ = writeln!(
-            io::stderr(),
-            "warning: `raft.found` has no value in {}, which means `auto`; write `auto` or `never`",
-            file.display()
-        );
-    }
-    Ok(config)
 }
 
 /// Prints the effective configuration.

@@ -5,7 +5,7 @@ use std::{
     path::Path,
 };
 
-use rivven_cluster::{ClusterConfig, Profile};
+use rivven_cluster::{ClusterConfig, Profile, offline};
 use rivven_transport::identity::{Label, SanTemplate, Subject, issue_to, node_dir_name, write_cluster};
 use tempfile::TempDir;
 
@@ -70,6 +70,10 @@ pub(crate) fn prepare(config: &mut ClusterConfig) -> Result<Option<TempDir>, Fai
             }
         }
         config.tls_dir = Some(node_dir);
+    }
+    // The flag asks for a new cluster wherever there is none, also with certificates that have served before.
+    if let Some(data_dir) = &config.data_dir {
+        offline::order_founding(data_dir)?;
     }
     Ok(temporary)
 }
