@@ -17,6 +17,7 @@ use std::{
 
 use rivven_cluster::{
     Cluster, ClusterConfig, Lead, Profile, Renewal,
+    offline::{self, OfflineError},
     simulation::{self, Observed},
 };
 use rivven_disk::{SimulatedFiles, SimulatedVolume};
@@ -170,6 +171,11 @@ impl Machine {
 
     pub(crate) fn is_founder(&self) -> bool {
         self.system().founders.contains(&self.id())
+    }
+
+    /// Does what `rivven-node found` does.
+    pub(crate) fn order_founding(&self) -> Result<(), OfflineError> {
+        offline::order_founding(&self.data_dir())
     }
 
     fn observed(&self) -> Option<Arc<Observed>> {

@@ -243,6 +243,9 @@ impl World {
             }
         }
         self.end_history();
+        if let Some(Err(error)) = self.machines().first().map(Machine::order_founding) {
+            self.violation(format!("no order to found a cluster: {error}"));
+        }
         self.found().await;
     }
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::common::{eventually, new_rig, problem, ready, rig_with_newcomers};
-use rivven_cluster::{Cluster, Found, Phase};
+use crate::common::{eventually, new_rig, problem, ready};
+use rivven_cluster::{Cluster, Phase};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_absent_or_unresolvable_founder_is_waited_for() {
@@ -97,24 +97,4 @@ async fn a_name_that_leads_only_home_founds_nothing_until_the_node_is_counted() 
     drop(node);
     config.founding.founders = Some(1);
     ready(&[Cluster::start(config).await.unwrap()]).await;
-}
-
-/// Provokes and resolves `founding-off`.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_found_nothing_join_what_there_is() {
-    let hosts = rig_with_newcomers(1, 1);
-    let start = async |node: u64, found: Found| {
-        let mut config = hosts.config(node);
-        config.founding.found = found;
-        Cluster::start(config).await.unwrap()
-    };
-    let mut nodes = vec![start(2, Found::Never).await, start(1, Found::Never).await];
-    eventually(&nodes, "both say why there is no cluster", || {
-        nodes.iter().all(|node| problem(node, "founding-off").is_some())
-    })
-    .await;
-    nodes.pop().unwrap().shutdown().await;
-    nodes.push(start(1, Found::Auto).await);
-    ready(&nodes).await;
-    assert!(nodes.iter().all(|node| problem(node, "founding-off").is_none()));
 }

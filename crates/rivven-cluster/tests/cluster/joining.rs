@@ -7,6 +7,7 @@ use rivven_cluster::{
     Cluster, ClusterConfig, Consistency, NodeId, Renewal,
     identity::{
         CERT_FILE, CertificateAuthority, GOSSIP_KEY_FILE, KEY_FILE, NodeIdentity, NodeName, Validity,
+        issue_node,
     },
     join::{JoinError, JoinToken, join},
 };
@@ -160,6 +161,32 @@ async fn join_tokens_require_an_issuer_and_a_valid_lifetime() {
 
 async fn joined(token: &JoinToken, dir: &Path) -> Result<(), JoinError> {
     join(token, dir, TIMEOUT).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_join_token_names_its_node_once_it_is_used() {
+    let nodes = new_rig(1);
+    let one = [Cluster::start(issuing(&nodes, 1)).await.unwrap()];
+    ready(&one).await;
+    let start = async |node: NodeId| {
+        let mut config = ClusterConfig::dev(nodes.path().join(format!("data-{node}")));
+        config.node_id = node;
+        config.tls_dir = Some(nodes.path().join(format!("certs/node-{node}")));
+        config.raft.peers = vec![nodes.quic(1).into()];
+        config.gossip.known_peers = vec![nodes.gossip(1).into()];
+        [Cluster::start(config).await.unwrap()]
+    };
+    one[0].join_token(3, HOUR).await.unwrap();
+    issue_node(&nodes.path().join("certs"), 3).unwrap();
+    let token = one[0].join_token(2, HOUR).await.unwrap();
+    joined(&token, &nodes.path().join("certs/node-2")).await.unwrap();
+    let two = start(2).await;
+    ready(&two).await;
+    let three = start(3).await;
+    eventually(&three, "it is refused", || {
+        problem(&three[0], "not-let-in").is_some()
+    })
+    .await;
 }
 
 /// One node gets its certificate by hand, the others by token; one token outlives the process that created it.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_rig::{Machine, Rig};
-use rivven_cluster::{Consistency, Found, HealthState, KeyRange, NodeId, ProblemKind, WatchFrom, offline};
+use rivven_cluster::{Consistency, HealthState, KeyRange, NodeId, ProblemKind, WatchFrom, offline};
 use tokio::time::sleep;
 
 use crate::operator::{NAMED_WITHIN, Operator as _, healthy_cluster, mentions};
@@ -43,7 +43,11 @@ async fn founders_that_disagree_are_the_cause_of_a_missing_founding() {
 async fn a_node_of_another_cluster_does_not_speak_for_this_one() {
     let mut rig = healthy_cluster(3).await;
     let peers = std::mem::take(&mut rig.config_mut(3).raft.peers);
+    rig.network().partition(&[3], &[1, 2]);
     let own = rig.restart_on(Machine::new(3)).await;
+    rig.order_founding(3);
+    rig.node(3).wait_ready(NAMED_WITHIN * 4).await.unwrap();
+    rig.network().heal();
     // Each start raises the term of the other cluster.
     for _ in 0..5 {
         rig.until(3, |health| health.leader == Some(3)).await;
@@ -74,6 +78,7 @@ async fn directories_that_return_in_turn_take_nothing_from_a_second_cluster() {
     for node in 1..=3 {
         rig.boot(node).await;
     }
+    rig.order_founding(1);
     rig.healthy().await;
     // The second cluster gets the higher term and the longer log.
     for leader in [2, 1, 2, 3] {
@@ -103,6 +108,7 @@ async fn a_node_that_founds_again_gives_way_to_its_cluster() {
     rig.config_mut(3).raft.peers.clear();
     rig.network().partition(&[3], &[1, 2]);
     let own = rig.restart_on(Machine::new(3)).await;
+    rig.order_founding(3);
     rig.node(3).wait_ready(NAMED_WITHIN * 4).await.unwrap();
     rig.network().heal();
     let found = rig
@@ -148,6 +154,7 @@ async fn a_client_and_its_watch_stay_with_their_founding() {
     kv.put("side", "real").await.unwrap();
     watch.next().await.unwrap();
     let own = rig.restart_on(Machine::new(1)).await;
+    rig.order_founding(1);
     rig.healthy().await;
     for _ in 0..5 {
         rig.node(1).kv().put("side", "second").await.unwrap();
@@ -182,14 +189,56 @@ async fn an_emptied_node_names_the_survivor_for_a_recovery() {
     assert!(refused.to_string().contains("a surviving member"), "{refused}");
 }
 
-/// Provokes and resolves `would-found-again`.
+/// Boots `nodes` on empty machines, waits until each reports that it founds nothing, and returns their former machines.
+async fn lose_disks(rig: &mut Rig, nodes: &[NodeId]) -> Vec<Machine> {
+    rig.kill_all().await;
+    let mut former = Vec::new();
+    for node in nodes {
+        former.push(rig.swap_machine(Machine::new(*node)));
+        rig.boot(*node).await;
+    }
+    sleep(Duration::from_secs(60)).await;
+    for node in nodes {
+        assert_eq!(rig.node(*node).status().founding_id, None);
+        rig.until(*node, |health| mentions(health, ProblemKind::FoundingOff))
+            .await;
+    }
+    former
+}
+
+/// Provokes and resolves `founding-off`.
 #[tokio::test(start_paused = true)]
-async fn the_first_node_of_a_grown_cluster_is_told_not_to_found_again() {
-    let mut rig = healthy_cluster(1).await;
-    rig.boot(2).await;
-    let found = rig.finds(2, ProblemKind::WouldFoundAgain).await;
-    assert_eq!((found.state, &found.nodes[..]), (HealthState::Healthy, &[1][..]));
-    rig.config_mut(1).founding.found = Found::Never;
-    rig.restart(1).await;
+async fn emptied_founders_wait_for_their_directories() {
+    for nodes in [&[1][..], &[1, 2, 3]] {
+        let mut rig = healthy_cluster(nodes.len() as u64).await;
+        rig.node(1).kv().put("side", "real").await.unwrap();
+        for machine in lose_disks(&mut rig, nodes).await {
+            rig.restart_on(machine).await;
+        }
+        rig.healthy().await;
+        assert_eq!(value(&rig, 1, "side").await.unwrap(), "real");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn fresh_certificates_on_the_lowest_founder_do_not_outweigh_the_used_permits_of_the_others() {
+    let mut rig = healthy_cluster(3).await;
+    std::fs::remove_file(rig.tls_dir(1).join("founding.used")).unwrap();
+    lose_disks(&mut rig, &[1, 2, 3]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_on_any_founder_founds_one_cluster() {
+    let mut rig = healthy_cluster(3).await;
+    lose_disks(&mut rig, &[1, 2, 3]).await;
+    rig.order_founding(2);
     rig.healthy().await;
+    lose_disks(&mut rig, &[1, 2, 3]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_without_peers_founds_no_cluster_of_its_own() {
+    let mut rig = healthy_cluster(3).await;
+    rig.config_mut(4).raft.peers.clear();
+    lose_disks(&mut rig, &[4]).await;
 }

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use cluster_rig::{Machine, Rig};
-use rivven_cluster::{
-    Admit, Found, MemberChange, MemberRefusal, ProblemKind, Refusal, disk, transport::methods,
-};
+use rivven_cluster::{MemberChange, MemberRefusal, ProblemKind, Refusal, disk, transport::methods};
 use tokio::time::sleep;
 
 use crate::operator::{Operator as _, healthy_cluster, mentions};
@@ -46,9 +44,14 @@ async fn a_lost_disk_and_its_return_are_not_blamed_on_another_process() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_certificate_alone_does_not_join_a_cluster_that_admits_named_nodes() {
+async fn a_certificate_alone_does_not_let_a_node_join() {
     let mut rig = Rig::simulated(3);
-    rig.configure(|config| config.founding.admit = Admit::Named);
+    // As if the certificate of node 4 had been issued after `cert init`.
+    for node in 1..=4 {
+        let permit = rig.tls_dir(node).join("founding.permit");
+        let text = std::fs::read_to_string(&permit).unwrap();
+        std::fs::write(&permit, text.replace("nodes 1,2,3,4", "nodes 1,2,3")).unwrap();
+    }
     for node in 1..=3 {
         rig.boot(node).await;
     }
@@ -72,6 +75,26 @@ async fn a_certificate_alone_does_not_join_a_cluster_that_admits_named_nodes() {
         .await;
     rig.node(4).wait_ready(Duration::from_secs(30)).await.unwrap();
     rig.healthy().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_names_of_cert_init_outlast_its_files() {
+    let mut rig = healthy_cluster(3).await;
+    for node in 1..=3 {
+        std::fs::remove_file(rig.tls_dir(node).join("founding.permit")).unwrap();
+        rig.restart(node).await;
+    }
+    rig.boot(4).await;
+    rig.node(4).wait_ready(Duration::from_secs(30)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_named_node_can_be_removed_before_it_joins() {
+    let mut rig = healthy_cluster(3).await;
+    rig.change_members(MemberChange::Remove { node: 4 }).await;
+    rig.boot(4).await;
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(own_problems(&rig, 4), [ProblemKind::MemberRemoved]);
 }
 
 /// Provokes and resolves `superseded`.
@@ -133,9 +156,6 @@ async fn a_node_that_stops_is_not_counted() {
 #[tokio::test(start_paused = true)]
 async fn a_full_cluster_admits_a_node_after_another_was_removed() {
     let mut rig = healthy_cluster(1).await;
-    rig.config_mut(1).founding.found = Found::Never;
-    rig.restart(1).await;
-    rig.healthy().await;
     for node in 3..130 {
         rig.change_members(MemberChange::Add { node, role: None }).await;
     }
@@ -158,7 +178,6 @@ async fn a_refusal_of_a_later_release_is_shown() {
     rig.boot(2).await;
     let found = rig.finds(2, ProblemKind::NotLetIn).await;
     assert!(found.message.contains("restart node 1"), "{found:?}");
-    rig.config_mut(1).founding.found = Found::Never;
     rig.restart(1).await;
     rig.healthy().await;
 }

@@ -12,7 +12,7 @@ use operator_scenarios::{
     Caller, Content, Entry, Loss, Refusal, Scale, Site, Standing, Volume,
     program::{self, Options, SMALL_MEMORY},
 };
-use rivven_cluster::{Client, Cluster, ClusterHealth, Found, NodeId, Profile, advice::Action};
+use rivven_cluster::{Client, Cluster, ClusterHealth, NodeId, Profile, advice::Action};
 use rivven_sim::{Chance, Damage, Host, Image, Node, World};
 use tokio::runtime::Handle;
 
@@ -33,7 +33,6 @@ pub(super) struct Simulated {
 /// Facts that the scenario and the starts of the nodes share.
 #[derive(Default)]
 struct Starts {
-    never_founds: bool,
     /// Directory of each node's records.
     stores: BTreeMap<NodeId, PathBuf>,
 }
@@ -49,12 +48,8 @@ impl Simulated {
             scrub_interval: None,
         };
         let program = move |node: Node| {
-            let mut config = node.config();
-            let mut starts = shared.lock().unwrap();
-            if starts.never_founds {
-                config.founding.found = Found::Never;
-            }
-            starts.stores.insert(node.id(), node.dir());
+            let config = node.config();
+            shared.lock().unwrap().stores.insert(node.id(), node.dir());
             async move { Ok::<Program, String>(Box::pin(program::start(config, &node.dir(), options)).await) }
         };
         world.set_profile(Profile::Lan);
@@ -181,11 +176,6 @@ impl Site for Simulated {
 
     async fn settle(&mut self) {
         self.world.settle().await;
-    }
-
-    fn forbid_founding(&mut self, is_forbidden: bool) -> Result<()> {
-        self.starts.lock().unwrap().never_founds = is_forbidden;
-        Ok(())
     }
 
     async fn new_authority(&mut self) -> Result<()> {

@@ -78,13 +78,10 @@ pub trait Site {
 
     // Foundings
 
-    /// Sets or removes `raft.found: never` for all later starts.
-    fn forbid_founding(&mut self, is_forbidden: bool) -> Result<()>;
-
     /// Stops all nodes, and gives them and later clients the certificates of a new cluster.
     async fn new_authority(&mut self) -> Result<()>;
 
-    /// Stops all nodes, empties their volumes, and starts them.
+    /// Stops all nodes, empties their volumes, and lets them found another cluster.
     async fn found_again(&mut self) -> Result<()>;
 
     // Files

@@ -156,7 +156,6 @@ impl<S: Site> Trial<S> {
     }
 
     async fn round(&mut self, Mistake(kind): Mistake) -> Result<()> {
-        self.operator.site.forbid_founding(true)?;
         self.operator.save_backup(1).await.context("no backup")?;
         self.operator.load.served(1).await?;
         self.wait_between(0, 1_000).await;

@@ -11,7 +11,7 @@ use std::{
 use futures_util::future::{join_all, try_join_all};
 use rivven_cluster::{
     Client, ClientConfig, Cluster, ClusterConfig, DataPlane, MetadataOnly, NodeId, PeerAddr, Renewal,
-    StartError, identity,
+    StartError, identity, offline,
     raft::MemoryNetwork,
     simulation,
     transport::{BootEpoch, InstanceId, LinkProfile, LocalIdentity, Router},
@@ -190,6 +190,11 @@ impl Rig {
         self.config_mut(node).data_dir = Some(machine.data_dir());
         let machines = &mut self.simulation.as_mut().unwrap().machines;
         machines.insert(node, machine).unwrap()
+    }
+
+    /// Does what `rivven-node found` does for `node`. Only a second cluster with the same certificates needs that.
+    pub fn order_founding(&self, node: NodeId) {
+        offline::order_founding(&self.data_dir(node)).unwrap();
     }
 
     /// Starts a node without a data plane.

@@ -58,6 +58,13 @@ pub(super) async fn round(site: &mut Site, round: u32) -> Result<()> {
     }
     let guest = GUEST_IDS + NodeId::from(round);
     site.clients(&format!("certify {guest}")).await?;
+    let ask = MemberAsk {
+        node: guest,
+        action: MemberAction::Add { role: None },
+        force: None,
+        wait: Duration::ZERO,
+    };
+    change(site, &[], async |admin| admin.change_member(&ask).await).await?;
     site.harness.add(guest)?;
     site.prepare(guest)?;
     site.start().await?;

@@ -80,7 +80,6 @@ impl<S: Site> Operator<S> {
         let first = *nodes.first().context("no node restores it")?;
         self.load.stop().await;
         self.site.new_authority().await?;
-        self.site.forbid_founding(true)?;
         self.give_up_keys(&backup.writes);
         self.let_others_join(nodes).await?;
         for &node in nodes {
@@ -181,7 +180,6 @@ impl<S: Site> Operator<S> {
         let unwanted = self.unwanted()?;
         ensure!(!unwanted.is_empty(), "none of its nodes runs");
         self.site.stop(&unwanted, false).await?;
-        self.site.forbid_founding(true)?;
         for node in unwanted {
             if self.shelf.contains_key(&node) {
                 self.put_back(node).await?;

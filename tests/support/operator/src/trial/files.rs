@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use rivven_cluster::NodeId;
+use rivven_cluster::{NodeId, offline};
 use tokio::time::sleep;
 
 use super::Trial;
@@ -29,8 +29,6 @@ impl<S: Site> Trial<S> {
             .site
             .note(&format!("the mistake concerns nodes {victims:?}"));
         let is_gone = matches!(wrong.original, Original::Gone | Original::Late);
-        let never_founds = is_gone || self.operator.random.happens(0.5);
-        self.operator.site.forbid_founding(never_founds)?;
 
         let replicated = self.operator.replicated().await?;
         let copies = self.copy_sources(wrong, &victims)?;
@@ -69,13 +67,13 @@ impl<S: Site> Trial<S> {
     pub(super) async fn found_again(&mut self) -> Result<()> {
         let operator = &mut self.operator;
         let nodes = operator.shuffled_nodes();
-        operator.site.forbid_founding(false)?;
         operator.stop_somehow(&nodes).await?;
         for &node in &nodes {
             let files = operator.site.take(node, Volume::Data)?;
             operator.shelf.insert(node, [(Volume::Data, files)].into());
         }
         operator.start_stopped().await?;
+        offline::order_founding(&operator.site.dir(1, Volume::Data)?)?;
         operator.await_other_founding().await?;
         sleep(S::SCALE.notice_time).await;
         operator.put_back(*nodes.first().context("no nodes")?).await?;

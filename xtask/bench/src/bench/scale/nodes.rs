@@ -90,6 +90,7 @@ impl Nodes {
     /// Adds a node, and waits until it is ready.
     pub(super) async fn join(&mut self, id: NodeId) -> Result<()> {
         self.certificate("node", &id.to_string())?;
+        self.operate(&format!("member add {id}")).await?;
         self.harness.add(id)?;
         self.launch(id)?;
         self.harness.wait_ready(&[id], STEP_LIMIT).await

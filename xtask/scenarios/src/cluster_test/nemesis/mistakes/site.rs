@@ -15,8 +15,9 @@ use operator_scenarios::{
     program::{TOPIC, TOPIC_SETTINGS},
 };
 use rivven_cluster::{
-    Client, ClientConfig, ClusterHealth, Found, NodeId,
+    Client, ClientConfig, ClusterHealth, NodeId,
     advice::{Action, ActionKind},
+    offline,
 };
 use rivven_node::harness::Machine as _;
 use serde::de::DeserializeOwned;
@@ -251,19 +252,6 @@ impl Site for Hosts {
         Ok(self.host(node)?.set_clock(hours * HOUR_S)?)
     }
 
-    fn forbid_founding(&mut self, is_forbidden: bool) -> Result<()> {
-        NODES.into_iter().try_for_each(|node| {
-            self.processes.harness.configure(node, |config| {
-                config.founding.found = if is_forbidden {
-                    Found::Never
-                } else {
-                    Found::default()
-                };
-                Ok(())
-            })
-        })
-    }
-
     async fn new_authority(&mut self) -> Result<()> {
         self.processes.stop(&NODES, true).await?;
         self.authorities += 1;
@@ -290,7 +278,7 @@ impl Site for Hosts {
                 .try_for_each(|volume| self.take(node, volume).map(drop))?;
             self.processes.start(node)?;
         }
-        Ok(())
+        Ok(offline::order_founding(&self.dir(1, Volume::Data)?)?)
     }
 
     fn dir(&self, node: NodeId, volume: Volume) -> Result<PathBuf> {
