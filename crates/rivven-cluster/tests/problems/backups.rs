@@ -125,5 +125,6 @@ async fn a_new_founding_sets_the_backups_of_the_earlier_one_aside_at_once() {
     rig.restart(1).await;
     assert_eq!(are_set_aside().await, [false]);
     rig.restart_on(Machine::new(1)).await;
+    rig.order_founding(1);
     assert_eq!(are_set_aside().await, [false, true]);
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use rivven_cluster::{
-    ClusterConfig, Found, HealthState, MemberChange, MemberOptions, NodeId, ProblemKind, TopicSpec, offline,
+    ClusterConfig, HealthState, MemberChange, MemberOptions, NodeId, ProblemKind, TopicSpec, offline,
 };
 use rivven_log::{LogClient, PartitionLog, SetAside};
 use tokio::time::{Instant, sleep};
@@ -387,11 +387,6 @@ async fn stores_follow_a_restore_and_a_short_leader_takes_over_the_records_of_th
         let node = new.node_id;
         let config = rig.config_mut(node);
         new.raft.election_timeout_min_ms = config.raft.election_timeout_min_ms;
-        new.founding.found = if node == 1 {
-            new.founding.found
-        } else {
-            Found::Never
-        };
         *config = new;
         fs::rename(store, config.data_dir.as_ref().unwrap().with_extension("log")).unwrap();
     }

@@ -235,6 +235,7 @@ async fn a_start_on_empty_disks_deletes_no_backup_and_a_deleted_topic_ages_out()
 
     site.0.0.kill_all().unwrap();
     site.0.0.wipe(1).unwrap();
+    rivven_cluster::offline::order_founding(&site.0.0.node(1).unwrap().spec().data_dir).unwrap();
     site.start_nodes(&[1]).await;
     for _ in 0..3 {
         site.run("backup save saved --keep 1");
