@@ -14,13 +14,11 @@ data:
       tls:
         renewal: manual # the container `renewal` does it, so the node needs no key of the authority
       raft:
-        founders: 3 # pods 0 to 2 found the cluster, all others join
+        founders: 3 # pods 0 to 2 found the cluster after `rivven-node found`, all others join after `member add`
         peers: ["rivven:9093"]
-        admit: named # a further pod joins only after `member add`
         replace: auto # a pod with a new volume takes its place again
       admin:
         health_address: "0.0.0.0:9641"
-        anonymous: metrics # other containers of the pod need a token to read keys and records
 ---
 apiVersion: v1
 kind: Service
@@ -103,8 +101,6 @@ spec:
         - name: rivven
           image: rivven-node:0.1.5
           args: [run, --config, /etc/rivven/rivven.yaml]
-          envFrom:
-            - configMapRef: { name: rivven-founded, optional: true } # create it once the cluster exists
           env:
             - name: RIVVEN_CLUSTER__ZONE # empty before Kubernetes 1.35, which copies the label from the machine
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }

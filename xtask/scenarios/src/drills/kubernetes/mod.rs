@@ -24,9 +24,9 @@ const PAGE: &str = "docs/kubernetes.md";
 /// Commands of the page for other clusters: with an image registry, and with cert-manager.
 const ELSEWHERE: [&str; 2] = ["docker build", "kubectl apply -k"];
 
-/// Writes the manifest of release 0.1.4, with the image of this test. Argument: the root of the repository.
+/// Writes the manifest of release 0.1.5, with the image of this test. Argument: the root of the repository.
 const RELEASED: &str = r#"
-git -C "$1" show 44cb7210:docs/kubernetes/rivven.yaml >released.yaml
+git -C "$1" show ee99fb3e:docs/kubernetes/rivven.yaml >released.yaml
 sed -i "s|^ *image: .*|$(grep --max-count 1 '^ *image: ' docs/kubernetes/rivven.yaml)|" released.yaml"#;
 /// Waits until the cluster can run pods.
 const READY: &str = "
@@ -79,17 +79,23 @@ is_renewed() { [ "$(expiry)" -gt "$before" ]; }
 retry is_renewed
 [ "$(process_of rivven-1 rivven)" = "$process" ]
 healthy"#;
-/// Founds a cluster with the released manifest, which leaves open what [`CLOSED`] checks.
+/// Founds a cluster with the released manifest, whose file and `ConfigMap` have retired settings.
 const INSTALL_RELEASED: &str = r#"
 kubectl delete statefulset,pvc,configmap --all --cascade=foreground
+kubectl create configmap rivven-founded --from-literal RIVVEN_CLUSTER__RAFT__FOUND=never
 kubectl apply -f released.yaml
+found
 kubectl rollout status statefulset/rivven --timeout 90s
 kv put place kept
-healthy
-choose rivven-0
-[ "$(anonymous 9640/v1/kv/place)" = 200 ]
-[ -n "$(key_files "$process")" ]
-[ "$(open_access)" = 'measured [1,2,3] anonymous-reads [1,2,3] open-admission [1,2,3] authority-key [1,2,3]' ]"#;
+healthy"#;
+/// Starts all pods with empty volumes, and the certificates of their lost cluster. They must not found another one.
+const LOSE_EVERYTHING: &str = r#"
+stop
+kubectl delete pvc --all
+kubectl scale statefulset rivven --replicas 3
+timeout 90 sh -c "until kubectl exec rivven-0 -- rivven-node status | grep 'rivven-node found'; do sleep 0.2; done"
+kubectl wait --for=condition=Ready=false pod/rivven-0 --timeout 0s
+kubectl delete statefulset,pvc,configmap --all --cascade=foreground"#;
 /// Starts a rollout while the first pod cannot be scheduled. No other pod may be stopped until it runs again.
 const ROLLOUT: &str = r#"
 others() { kubectl get pods rivven-1 rivven-2 -o jsonpath='{..metadata.uid} {..deletionTimestamp}'; }
@@ -171,10 +177,7 @@ const STEPS: &[Step] = &[
     Script("forward a port", PORT_FORWARD),
     Script("rollout while a pod is down", ROLLOUT),
     Page("back up", &["origin    proven"]),
-    Script(
-        "lose everything",
-        "kubectl delete statefulset,pvc,configmap --all --cascade=foreground",
-    ),
+    Script("lose everything", LOSE_EVERYTHING),
     Page("restore", &["NEW cluster"]),
     Script(
         "the key is restored",
@@ -199,13 +202,13 @@ const STEPS: &[Step] = &[
         "kubectl apply -f docs/kubernetes/rivven.yaml; healthy",
     ),
     Script("the upgraded pods are closed", CLOSED),
-    // The next cluster has zones, and lacks the ConfigMap `rivven-founded`. Its empty pods must join nevertheless.
+    // The next cluster has zones.
     Script(
         "delete the cluster",
         "kubectl delete statefulset,pvc,configmap,secret --all --cascade=foreground",
     ),
     Script("install as with cert-manager", include_str!("cert_manager.sh")),
-    Script("three pods found a cluster", "write_with 3 founded"),
+    Script("three pods found a cluster", "found; write_with 3 founded"),
     Inline(ADD_NODES),
     Script("two pods join", "write_with 5 grown"),
     Inline("kubectl scale statefulset rivven --replicas 3"),

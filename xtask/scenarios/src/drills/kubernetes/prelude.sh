@@ -1,5 +1,8 @@
 # Functions of the steps. The machine resolves names as a pod does.
 kv() { rivven-node kv "$@" --server rivven:9093 --tls-dir client; }
+found() {
+    timeout 90 sh -c 'until kubectl exec rivven-0 -- rivven-node found --data-dir /var/lib/rivven; do sleep 0.2; done'
+}
 healthy() {
     kubectl rollout status statefulset/rivven --timeout 90s
     timeout 60 sh -c 'until kubectl exec rivven-0 -- rivven-node status; do sleep 0.2; done'
@@ -51,7 +54,7 @@ key_files() {
 open_access() {
     kubectl exec rivven-0 -- rivven-node doctor --output json >logs/doctor || true
     jq --raw-output '"measured \(.measured)",
-        (.checks[] | select(.code | IN("anonymous-reads", "open-admission", "authority-key")) | "\(.code) \(.nodes)")' logs/doctor | xargs
+        (.checks[] | select(.code | IN("anonymous-reads", "authority-key")) | "\(.code) \(.nodes)")' logs/doctor | xargs
 }
 
 # Succeeds if exactly the first $1 pods are live members, each in its zone, and the leader has nothing left to change.

@@ -41,10 +41,8 @@ ssh node1 'process=/proc/$(systemctl show --value -p MainPID rivven-node)
     grep "Seccomp:.2" $process/status && grep "^[^ ]* /etc [^ ]* ro" $process/mounts'
 ssh node1 'systemctl kill --signal KILL rivven-node; systemctl restart rivven-node'
 timeout 60 sh -c 'until ssh node1 rivven-node status; do sleep 0.2; done'"#;
-/// Checks that a local process gets only probes and metrics. The unit alone closes node 2.
+/// Checks that a local process gets only probes and metrics.
 const CLOSED: &str = r#"
-ssh node2 'sed -i /anonymous/d /etc/rivven/node.yaml; systemctl restart rivven-node'
-timeout 60 sh -c 'until ssh node2 rivven-node status; do sleep 0.2; done'
 for host in node1 node2 node3; do
     anonymous() { ssh $host "curl --silent --output /dev/null --write-out '%{http_code}' http://127.0.0.1:$1"; }
     [ "$(anonymous 9640/v1/kv/place)" = 401 ]
@@ -55,7 +53,7 @@ ssh node1 'setpriv --reuid nobody --regid nogroup --clear-groups rivven-node sta
 ssh node1 'setpriv --reuid rivven --regid rivven --clear-groups rivven-node status'
 ssh node1 rivven-node doctor >logs/doctor || true
 grep 'measured nodes: 1, 2, 3' logs/doctor
-if grep -e anonymous-reads -e open-admission -e authority-key logs/doctor; then exit 1; fi"#;
+if grep -e anonymous-reads -e authority-key logs/doctor; then exit 1; fi"#;
 const INSTALL: &[Step] = &[
     Script("boot", BOOTED),
     Page("certificates and configuration", &[]),

@@ -56,7 +56,6 @@ const STEPS: &[Step] = &[
     PageTwice("certificates and configuration"),
     Page("start three hosts", &["survives 1 more", VERSION, "with token"]),
     Script("a command over TCP", "rivven-node kv get ticks --carrier tcp"),
-    Page("forbid another founding", &[]),
     Page("kill a node", &["with token", "DEGRADED", "exit code 1"]),
     Page("bring it back", &["survives 1 more"]),
     Page("stop", &["ticker has stopped"]),
