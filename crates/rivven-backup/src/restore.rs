@@ -7,7 +7,8 @@ use std::{
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rivven_cluster::TopicId;
-use rivven_group::{GroupError, Offset};
+use rivven_consumer::restored_offset;
+use rivven_group::GroupError;
 use rivven_log::{Batch, PartitionLog, RestoredEpochs};
 use tokio::task::JoinHandle;
 
@@ -315,7 +316,8 @@ impl Drop for Call {
 /// - The cluster's offset lies before the restored records.
 /// - The target topic has a different id from the saved topic.
 ///
-/// An offset beyond the end of its partition is lowered to that end. Otherwise the group would skip new records.
+/// Each position beyond the end of its partition is lowered to that end, also one in the list of failed records. Otherwise
+/// the group would skip new records.
 pub(crate) fn changed_offsets(
     topic: &SavedTopic,
     target: &RestoreTarget,
@@ -346,16 +348,13 @@ pub(crate) fn changed_offsets(
                 Some(offset) => {
                     let has_valid_epoch =
                         offset.epoch.is_none() || number < target.partitions_with_saved_epochs;
-                    (offset.position > range.end || !has_valid_epoch).then(|| offset.clone())
+                    let restored = restored_offset(offset, range.end);
+                    let fits = restored.position == offset.position && restored.metadata == offset.metadata;
+                    (!fits || !has_valid_epoch).then(|| offset.clone())
                 }
                 None => saved.remove(&number),
             };
-            offsets.extend(wanted.map(|offset| {
-                (
-                    number,
-                    Offset::new(offset.position.min(range.end), offset.metadata),
-                )
-            }));
+            offsets.extend(wanted.map(|offset| (number, restored_offset(&offset, range.end))));
         }
     }
     changes

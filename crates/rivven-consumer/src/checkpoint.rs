@@ -102,8 +102,68 @@ impl Checkpoint {
     }
 }
 
+/// Converts a committed offset for a restored partition that ends at `end`: no position in it lies beyond that end, or has
+/// an epoch. Failed records that are restored stay failed.
+#[must_use]
+pub fn restored_offset(offset: &Offset, end: u64) -> Offset {
+    let now = Instant::now();
+    let restored = |offset: u64| Position::new(Position::EMPTY.epoch, offset.min(end));
+    let metadata = match Checkpoint::decode(&offset.metadata, offset.clone().into(), now) {
+        Some(mut checkpoint) => {
+            checkpoint.resume = restored(checkpoint.resume.offset);
+            checkpoint.failed.retain(|failed| failed.offset < end);
+            checkpoint.to_offset(now).metadata
+        }
+        None => offset.metadata.clone(),
+    };
+    Offset::new(offset.position.min(end), metadata)
+}
+
 fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     let (first, others) = rest.split_first_chunk()?;
     *rest = others;
     Some(*first)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Restores the progress of a group that has read 100 records, of which 5 and 70 have failed. Returns the committed
+    /// offset, the failed records and the next new record.
+    fn restored(end: u64) -> (u64, Vec<u64>, u64) {
+        let now = Instant::now();
+        let failed = [5, 70].map(|offset| StoredFailure {
+            offset,
+            failures: 2,
+            since: now,
+        });
+        let saved = Checkpoint {
+            position: Position::new(LeaderEpoch(4), 5),
+            failed: failed.into(),
+            resume: Position::new(LeaderEpoch(4), 100),
+            are_passed: true,
+        };
+        let found = Checkpoint::from_offset(restored_offset(&saved.to_offset(now), end), now);
+        assert_eq!(
+            [found.position.epoch, found.resume.epoch],
+            [Position::EMPTY.epoch; 2]
+        );
+        let failed = found.failed.iter().map(|failed| failed.offset);
+        (found.position.offset, failed.collect(), found.resume.offset)
+    }
+
+    #[test]
+    fn a_restore_leaves_no_position_beyond_the_end_and_no_epoch() {
+        assert_eq!(restored(120), (5, vec![5, 70], 100));
+        assert_eq!(restored(50), (5, vec![5], 50));
+        assert_eq!(restored(5), (5, vec![], 5));
+        assert_eq!(restored(3), (3, vec![], 3));
+    }
+
+    #[test]
+    fn a_restore_keeps_the_metadata_of_a_program() {
+        let restored = restored_offset(&Offset::new(9, "own"), 7);
+        assert_eq!(restored, Offset::new(7, "own"));
+    }
 }
