@@ -18,6 +18,7 @@ mod starts;
 mod window;
 
 pub use batch::{BatchConsumer, Event};
+pub use checkpoint::restored_offset;
 pub use consumer::{Consumer, Message};
 pub use delivery::{Delivery, Partition};
 pub use error::ConsumeError;
