@@ -8,7 +8,7 @@ use std::{
 };
 
 use rivven_disk::{File, remove, rename};
-use rivven_raft::{BackupReport, LogPosition, verify_backup};
+use rivven_raft::{BackupReport, LogPosition, OfflineError, verify_backup};
 use rivven_types::{ClusterId, NodeId};
 
 use super::names::{BackupName, Lacked, prefix, surplus, writer_of};
@@ -202,23 +202,57 @@ impl BackupSeries {
             };
             name.is_beyond(newest.term, newest.index) || report.has_given_up(last)
         };
-        let (others, own): (Vec<_>, Vec<_>) = self.names()?.into_iter().partition(is_other_history);
-        let path = |name: &BackupName| self.dir.join(name.file_name(&self.prefix));
-        for name in &others {
-            let aside = self.dir.join(name.set_aside_name(&self.prefix));
-            rename(&path(name), &aside)?;
-            tracing::warn!(
-                target: LOG_TARGET,
-                file = %aside.display(),
-                "an earlier backup has writes that this cluster lacks; it is kept until you delete it"
-            );
+        let (others, mut own): (Vec<_>, Vec<_>) = self.names()?.into_iter().partition(is_other_history);
+        others.iter().try_for_each(|name| self.set_aside(name))?;
+        own.retain(|name| *name != newest);
+        own.sort_unstable();
+        // The log of another founding may be shorter than this one, so only the content of a backup tells its founding. An
+        // earlier run has judged the backups before the last one of this founding.
+        let mut staying = Vec::new();
+        while let Some(name) = own.pop() {
+            match verify_backup(&self.dated(&name)) {
+                Ok(earlier) if !report.descends_from(&earlier) => self.set_aside(&name)?,
+                judged => {
+                    staying.push(name);
+                    if judged.is_ok() {
+                        break;
+                    }
+                }
+            }
         }
+        own.extend(staying);
         let mut freed = 0;
         for name in surplus(own, newest, keep.map_or(usize::MAX, NonZeroUsize::get)) {
-            freed += size_of_file(&path(&name));
-            remove(&path(&name))?;
+            let file = self.dated(&name);
+            match verify_backup(&file) {
+                // Earlier releases have mixed the backups of several foundings.
+                Ok(earlier) if !report.descends_from(&earlier) => self.set_aside(&name)?,
+                Ok(_) | Err(OfflineError::BackupDamaged { .. } | OfflineError::BackupNotAuthentic { .. }) => {
+                    freed += size_of_file(&file);
+                    remove(&file)?;
+                }
+                // The file may be intact, and the only copy of another founding.
+                Err(error) => {
+                    tracing::warn!(target: LOG_TARGET, %error, "an old backup is kept, because it cannot be read");
+                }
+            }
         }
         Ok(freed)
+    }
+
+    fn dated(&self, name: &BackupName) -> PathBuf {
+        self.dir.join(name.file_name(&self.prefix))
+    }
+
+    fn set_aside(&self, name: &BackupName) -> io::Result<()> {
+        let aside = self.dir.join(name.set_aside_name(&self.prefix));
+        rename(&self.dated(name), &aside)?;
+        tracing::warn!(
+            target: LOG_TARGET,
+            file = %aside.display(),
+            "an earlier backup has writes that this cluster lacks; it is kept until you delete it"
+        );
+        Ok(())
     }
 }
 
