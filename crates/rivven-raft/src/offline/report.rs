@@ -1,6 +1,12 @@
 //! Verification of a backup, and a report of its content.
 
-use std::{collections::BTreeMap, fmt, fs::File, io::Read as _, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    fs::File,
+    io::Read as _,
+    path::Path,
+};
 
 use rivven_raft_proto::{
     Digest, Refounding,
@@ -102,9 +108,24 @@ pub struct BackupReport {
     /// Other services with parts in the backup, and the size of these in bytes. `None` for a service whose parts the
     /// backup lacks; `rivven-state` then stands for all states.
     pub services: BTreeMap<String, Option<u64>>,
+    /// Data directories of former members.
+    fenced: BTreeSet<InstanceId>,
 }
 
 impl BackupReport {
+    /// Whether this backup is of the same founding as `earlier`, or of one that was restored or recovered from it. A group
+    /// remembers the data directories of its members, and no other founding has had any of them.
+    #[must_use]
+    pub fn descends_from(&self, earlier: &Self) -> bool {
+        let is_member = |instance| {
+            self.members
+                .iter()
+                .any(|member| member.instance == Some(instance))
+        };
+        let mut instances = earlier.members.iter().filter_map(|member| member.instance);
+        instances.any(|instance| is_member(instance) || self.fenced.contains(&instance))
+    }
+
     /// Whether a restore or a recovery before this backup has given up the log entry at `position`. An earlier backup that
     /// ends there has writes that this one lacks.
     #[must_use]
@@ -180,6 +201,7 @@ pub(super) fn open(path: &Path, authorities: Option<&Authorities>) -> Result<Ope
         signature,
         states,
         services,
+        fenced: system.members.fenced(),
     };
     Ok(OpenBackup {
         file,
