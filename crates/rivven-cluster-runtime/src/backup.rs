@@ -4,6 +4,7 @@ mod names;
 pub(crate) mod request;
 pub(crate) mod schedule;
 pub(crate) mod series;
+pub(crate) mod volume;
 mod watch;
 
 use std::sync::Arc;

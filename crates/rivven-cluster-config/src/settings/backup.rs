@@ -34,9 +34,9 @@ pub struct BackupSection {
     ///
     /// An older one is deleted once a newer one is complete and verified, so there is room for one more needed.
     pub keep: Option<u32>,
-    /// Whether the records of all topics are saved too. Default `false`. Only with `dir`.
+    /// Whether the records of all topics are saved too, if any node stores records. Default `true`. Only with `dir`.
     ///
-    /// A program that embeds the cluster must also call `rivven_backup::schedule`.
+    /// A program that embeds the cluster saves them with `rivven_backup::schedule`.
     pub records: Option<bool>,
     /// Program that copies the directory off the site. Default: none. Only with `dir`.
     ///
@@ -52,6 +52,7 @@ impl BackupSection {
         if full.dir.is_some() {
             full.interval_minutes.get_or_insert(DEFAULT_INTERVAL_MINUTES);
             full.keep.get_or_insert(DEFAULT_KEEP);
+            full.records.get_or_insert(true);
         }
         full
     }

@@ -22,6 +22,7 @@ use tokio::{
 use super::{
     names::BackupName,
     series::{BackupSeries, LOG_TARGET},
+    volume::BackupVolume,
 };
 use crate::{
     AuditEntry, AuditOutcome, BackupKind, BackupNote, BackupRun, BackupStatus, ProblemKind, SavedBackup,
@@ -57,6 +58,7 @@ pub(super) async fn run(
         config,
         context: &context,
         node: &node,
+        kv: &kv,
         tasks,
     };
     // An unreadable directory is reported by the first attempt.
@@ -175,6 +177,7 @@ struct Writer<'a> {
     config: BackupConfig,
     context: &'a Context,
     node: &'a RaftNode<ClusterState>,
+    kv: &'a Kv,
     tasks: TaskGroup,
 }
 
@@ -226,6 +229,10 @@ impl Writer<'_> {
 
     /// Writes a backup, and adds it to the series. An interrupted one leaves a file that the next one replaces.
     async fn save(&self, backup: Backup) -> Result<(SavedBackup, BackupRun), String> {
+        let dir = self.config.dir.clone();
+        let node = Some(self.context.local.node);
+        let volume = self.blocking(move || Ok(BackupVolume::of(&dir, node))).await?;
+        volume.check(self.kv).await.map_err(|error| error.to_string())?;
         let result = self.write(backup).await;
         if result.is_err() {
             // Frees the space. A later attempt removes the file too.

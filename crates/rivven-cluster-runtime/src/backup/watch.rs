@@ -10,8 +10,8 @@ use rivven_types::{NodeId, internal::lock};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    BackupKind, BackupNote, BackupOutlook, BackupRun, ProblemKind, context::Context, raft_handle::RaftHandle,
-    status::Stage,
+    BackupKind, BackupNote, BackupOutlook, BackupRun, Problem, ProblemKind, context::Context,
+    raft_handle::RaftHandle, status::Stage,
 };
 
 /// Interval at which the notes are read from this node's own state.
@@ -20,8 +20,15 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Time after a start in which no backup is overdue, so that a cluster that was off can make one.
 const START_GRACE: Duration = Duration::from_secs(30);
 
+/// Time after a start in which a program can call `rivven_backup::schedule`.
+const SCHEDULE_GRACE: Duration = Duration::from_secs(5);
+
 /// Interval at which the free space of the backup volume is measured, since other programs may fill it.
 const PROBE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Names of the service that stores records, and of the one that `rivven_backup::schedule` adds.
+const RECORDS_SERVICE: &str = "rivven-log";
+const SCHEDULE_SERVICE: &str = "rivven-backup";
 
 const KINDS: [ProblemKind; 4] = [
     ProblemKind::BackupOverdue,
@@ -68,7 +75,24 @@ pub(super) async fn run(raft: &RaftHandle, context: &Context, kv: &Kv) {
             context.problems.set(kind.code(), found.cloned());
         }
         *lock(&context.backups) = outlook;
+        let unscheduled = unscheduled(context).filter(|_| started.elapsed() >= SCHEDULE_GRACE);
+        context.problems.set("backup-unscheduled", unscheduled);
     }
+}
+
+/// Failure of the backups of a program that does not run the part of the schedule which its node needs.
+fn unscheduled(context: &Context) -> Option<Problem> {
+    let config = context.config.backup.as_ref()?;
+    let message = if context.services.has(SCHEDULE_SERVICE) {
+        return None;
+    } else if config.has_records && context.services.has(RECORDS_SERVICE) {
+        "scheduled backup: it lacks the records; let the program call `rivven_backup::schedule`, or set `backup.records: false`"
+    } else if config.has_copy {
+        "scheduled backup: it is not copied; let the program call `rivven_backup::schedule`, or remove `backup.copy_program`"
+    } else {
+        return None;
+    };
+    Some(Problem::new(ProblemKind::BackupFailed, message.to_owned()))
 }
 
 /// Whether `note` says nothing about the newest backup of its kind.
@@ -82,14 +106,16 @@ fn is_replaced(note: &BackupNote, all: &[BackupNote]) -> bool {
 /// Makes this node's note of `kind` agree with its configuration. The next round repeats a failure.
 async fn promise(context: &Context, kv: &Kv, notes: &[BackupNote], kind: BackupKind) {
     let me = context.local.node;
-    let config = context.config.backup.as_ref().filter(|config| match kind {
-        BackupKind::Keys => true,
-        BackupKind::Records => config.has_records,
-        BackupKind::Copy => config.has_copy,
-    });
     let stored = notes
         .iter()
         .find(|note| note.kind == kind && note.node == Some(me));
+    // If only other nodes store records, the first run that finds them makes the promise.
+    let is_promised = stored.is_some_and(|note| note.interval_s.is_some());
+    let config = context.config.backup.as_ref().filter(|config| match kind {
+        BackupKind::Keys => true,
+        BackupKind::Records => config.has_records && (is_promised || context.services.has(RECORDS_SERVICE)),
+        BackupKind::Copy => config.has_copy,
+    });
     let wanted = match (config, stored) {
         (Some(config), _) => BackupNote::new(kind, Some(me), &config.dir, Some(config.interval)),
         // The age of the last backup stays known, in case the schedule was lost by mistake.

@@ -4,8 +4,8 @@ use std::{fs, path::Path, time::Duration};
 
 use cluster_rig::{Machine, Rig};
 use rivven_cluster::{
-    ProblemKind,
-    lifecycle::{BackupKind, BackupNote, BackupRun},
+    ClusterConfig, ProblemKind,
+    lifecycle::{BackupKind, BackupNote, BackupRun, BackupVolume},
 };
 use tokio::time::sleep;
 
@@ -127,4 +127,72 @@ async fn a_new_founding_sets_the_backups_of_the_earlier_one_aside_at_once() {
     rig.restart_on(Machine::new(1)).await;
     rig.order_founding(1);
     assert_eq!(are_set_aside().await, [false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_founding_with_a_longer_log_deletes_no_backup_of_the_earlier_one() {
+    let mut rig = Rig::simulated(1);
+    let dir = rig.path().join("backups");
+    fs::create_dir(&dir).unwrap();
+    let mut lost = Vec::new();
+    for writes in [1, 50] {
+        rig.config_mut(1).backup = ClusterConfig::new(1).backup;
+        if lost.is_empty() {
+            rig.boot(1).await;
+        } else {
+            rig.restart_on(Machine::new(1)).await;
+        }
+        rig.healthy().await;
+        for _ in 0..writes {
+            rig.node(1).kv().put("k", "v").await.unwrap();
+        }
+        let backup = &mut rig.config_mut(1).backup;
+        backup.dir = Some(dir.clone());
+        backup.interval_minutes = Some(1);
+        backup.keep = Some(1);
+        rig.restart(1).await;
+        sleep(MINUTE * 5 / 2).await;
+        if lost.is_empty() {
+            lost = rivven_cluster::disk::names(&dir).unwrap();
+        }
+    }
+    let names = rivven_cluster::disk::names(&dir).unwrap();
+    let set_aside = lost[0].replace(".backup", ".other-history.backup");
+    assert!(names.len() == 2 && names.contains(&set_aside), "{names:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_writes_nothing_below_the_mount_point_of_an_absent_volume() {
+    let mut rig = Rig::simulated(1);
+    let dir = rig.path().join("backups");
+    fs::create_dir(&dir).unwrap();
+    rig.boot(1).await;
+    rig.healthy().await;
+    // A run has stored this key while a volume was mounted at the directory.
+    let (key, _) = BackupVolume::of(&dir, Some(1)).forbidden_keys().remove(0);
+    rig.node(1).kv().put(&key, "mounted").await.unwrap();
+    rig.config_mut(1).backup.dir = Some(dir.clone());
+    rig.restart(1).await;
+    let found = rig.finds(1, ProblemKind::BackupFailed).await;
+    assert!(format!("{found:?}").contains(&key), "{found:?}");
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
+
+    rig.node(1).kv().delete(key).await.unwrap();
+    rig.healthy().await;
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_program_that_does_not_run_its_part_of_the_schedule_fails_its_backups() {
+    let mut rig = Rig::simulated(1);
+    let dir = rig.path().join("backups");
+    fs::create_dir(&dir).unwrap();
+    rig.config_mut(1).backup.dir = Some(dir);
+    rig.config_mut(1).backup.copy_program = Some("copy".into());
+    rig.boot(1).await;
+    let found = rig.finds(1, ProblemKind::BackupFailed).await;
+    assert!(
+        format!("{found:?}").contains("rivven_backup::schedule"),
+        "{found:?}"
+    );
 }
