@@ -21,7 +21,11 @@ pub mod raft_handle;
 pub mod status;
 
 pub use audit::{AuditEntry, AuditLog, AuditOutcome};
-pub use backup::{request::BackupError, series::BackupSeries};
+pub use backup::{
+    request::BackupError,
+    series::BackupSeries,
+    volume::{BackupVolume, VolumeError},
+};
 pub use catalogue::{
     HealthState, ProblemKind,
     action::{Action, ActionKind},

@@ -183,8 +183,8 @@ pub mod lifecycle {
     pub use rivven_cluster_client::ClientError;
     pub use rivven_cluster_controller::{DrainBlocker, DrainStatus, ShutdownReport};
     pub use rivven_cluster_runtime::{
-        BackupError, BackupKind, BackupNote, BackupOutlook, BackupRun, BackupSeries, BackupStatus, Phase,
-        SavedBackup,
+        BackupError, BackupKind, BackupNote, BackupOutlook, BackupRun, BackupSeries, BackupStatus,
+        BackupVolume, Phase, SavedBackup, VolumeError,
     };
     pub use rivven_raft::{Fabric, FeatureLevels, FeatureView, FinalizeError};
     pub use rivven_transport::{Lifecycle, TaskFailure, Work};

@@ -22,7 +22,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let health = TcpListener::bind("127.0.0.1:0").await?.local_addr()?;
     config.admin.health_address = health;
     config.backup.dir = Some(backups.path().to_owned());
-    config.backup.records = Some(true);
 
     let expected = async {
         for (path, line) in [

@@ -340,6 +340,11 @@ impl Services {
         drop(services);
     }
 
+    /// Whether the service `name` was added.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.list().iter().any(|guarded| guarded.name == name)
+    }
+
     fn list(&self) -> Vec<Arc<Guarded>> {
         lock(&self.registered).services.clone()
     }

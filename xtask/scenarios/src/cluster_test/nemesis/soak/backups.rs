@@ -60,7 +60,6 @@ pub(super) fn schedule(context: &mut Context<'_>) -> Result<()> {
             config.backup.dir = Some(dir.clone());
             config.backup.interval_minutes = Some(1);
             config.backup.keep = Some(KEEP);
-            config.backup.records = Some(true);
             Ok(())
         })?;
     }
