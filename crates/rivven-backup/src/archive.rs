@@ -332,7 +332,7 @@ impl Selection {
     ///
     /// By default, a topic is read from the newest backup that contains it. If `until_ms` is set, the oldest backup
     /// taken at or after that time is preferred. That backup is recent enough, and newer backups may lack old records
-    /// that have since been deleted.
+    /// that have since been deleted. A backup that is dated after a later one does not count, because its clock was ahead.
     fn choose(
         &self,
         path: &Path,
@@ -341,18 +341,20 @@ impl Selection {
         let reaches_time =
             |topic: &SavedTopic| self.until_ms.is_some_and(|until_ms| topic.taken_ms >= until_ms);
         let mut cluster_id = None;
-        let mut chosen = BTreeMap::new();
+        let mut chosen = BTreeMap::<String, SavedTopic>::new();
         for manifest in manifests {
             let manifest = manifest?;
             let is_newest = cluster_id.replace(manifest.cluster_id).is_none();
             let may_improve = manifest.topics.iter().any(reaches_time);
             for topic in manifest.topics {
                 let name = &topic.info.name;
+                let is_in_order = chosen
+                    .get(name)
+                    .is_none_or(|later| topic.taken_ms <= later.taken_ms);
+                let fits_time = reaches_time(&topic) && is_in_order;
                 let is_better = match self.topics.is_empty() {
-                    true => is_newest || reaches_time(&topic),
-                    false => {
-                        self.topics.contains(name) && (!chosen.contains_key(name) || reaches_time(&topic))
-                    }
+                    true => is_newest || fits_time,
+                    false => self.topics.contains(name) && (!chosen.contains_key(name) || fits_time),
                 };
                 if is_better {
                     chosen.insert(name.clone(), topic);

@@ -1,8 +1,10 @@
 //! [`Backups`]: the connection through which records are saved and restored.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
-use rivven_cluster::{Client, Cluster, Kv, calls::Requester, transport::TaskGroup};
+use rivven_cluster::{
+    Client, Cluster, Kv, NodeId, calls::Requester, lifecycle::BackupVolume, transport::TaskGroup,
+};
 use rivven_group::Groups;
 use rivven_log::LogClient;
 
@@ -47,6 +49,13 @@ impl Backups {
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.logs = self.logs.with_timeout(timeout);
         self
+    }
+
+    /// Fails if `dir` lies below an absent volume that the schedule of `node`, or a command, has saved to.
+    pub(crate) async fn check_volume(&self, dir: &Path, node: Option<NodeId>) -> Result<(), ArchiveError> {
+        let dir = dir.to_owned();
+        let volume = self.blocking(move || Ok(BackupVolume::of(&dir, node))).await?;
+        Ok(Box::pin(volume.check(&self.kv)).await?)
     }
 
     /// Runs `work` on a thread that may block.

@@ -5,6 +5,7 @@
 
 pub(crate) mod layout;
 pub(crate) mod reader;
+mod reread;
 mod retention;
 pub(crate) mod writer;
 
@@ -106,7 +107,7 @@ fn verify_in(layout: &Layout, progress: &Progress) -> Result<Vec<ArchiveError>, 
                     (first, last) if first == last => format!("backup {last} uses"),
                     (first, last) => format!("backups {first} to {last} use"),
                 };
-                *cause = format!("{cause} ({users} the file, and so will later ones until you move it away)");
+                *cause = format!("{cause} ({users} the file)");
             }
             damage.push(found.error);
         }

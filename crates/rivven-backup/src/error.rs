@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_cluster::{disk, identity::SignatureError};
+use rivven_cluster::{disk, identity::SignatureError, lifecycle::VolumeError};
 use rivven_group::GroupError;
 use rivven_log::LogError;
 
@@ -31,7 +31,7 @@ pub enum ArchiveError {
         cause: String,
     },
     /// A manifest or a stream was changed after it was signed, or its signer is no node or operator of its cluster.
-    #[error("{} is not authentic: {cause}; use another copy, or check that --ca names the authority of its cluster", path.display())]
+    #[error("{} is not authentic: {cause}; use another copy. If it is the backup of another cluster, name the ca.pem of that cluster with --ca", path.display())]
     NotAuthentic {
         /// Path of the file, or name of the stream.
         path: PathBuf,
@@ -41,8 +41,8 @@ pub enum ArchiveError {
     },
     /// Nothing proves the origin of a backup, or of some of its records.
     #[error(
-        "{}: {cause}, as when a release before 0.1.5 has saved it; leave out --ca if you trust the files. The next backup \
-         signs all records, if a second copy of them takes at most half of the free space", path.display()
+        "{}: {cause}, as when a release before 0.1.5 has saved it; restore it with --unsigned only if you trust the files. The next \
+         backup signs all records, if a second copy of them takes at most half of the free space", path.display()
     )]
     NotSigned {
         /// Path of the file or directory, or name of the stream.
@@ -58,6 +58,9 @@ pub enum ArchiveError {
         /// Missing backup or topic.
         wanted: String,
     },
+    /// The volume of the directory is not mounted, or the cluster cannot tell.
+    #[error(transparent)]
+    Volume(Box<VolumeError>),
     /// Another process saves into the directory.
     #[error("another backup is being written to {}; wait for it, or name another directory", path.display())]
     Locked {
@@ -122,6 +125,7 @@ impl ArchiveError {
             Self::Io { .. } | Self::Locked { .. } | Self::OfNode { .. } | Self::OtherCluster { .. } => {
                 "archive-unusable"
             }
+            Self::Volume(cause) => cause.code(),
             Self::Damaged { .. } => "backup-damaged",
             Self::NotAuthentic { .. } => "backup-not-authentic",
             Self::NotSigned { .. } => "backup-not-signed",
@@ -174,6 +178,12 @@ impl ArchiveError {
             path: path.to_owned(),
             wanted: wanted.into(),
         }
+    }
+}
+
+impl From<VolumeError> for ArchiveError {
+    fn from(error: VolumeError) -> Self {
+        Self::Volume(Box::new(error))
     }
 }
 

@@ -1,6 +1,6 @@
 //! [`Manifest`]: the content of one backup. `docs/formats/backup.md` describes its bytes.
 
-use std::{collections::BTreeMap, ops::Range, path::Path};
+use std::{cmp::Ordering, collections::BTreeMap, ops::Range, path::Path};
 
 use rivven_cluster::{LeaderEpoch, Position, TopicId};
 use rivven_group::Offset;
@@ -77,6 +77,32 @@ impl SavedTopic {
         u64::try_from(self.partitions.iter().map(of_partition).sum::<u128>()).unwrap_or(u64::MAX)
     }
 
+    /// Tells which of two versions of a topic reaches further, by the records and not by the clock of a backup. `None` if
+    /// their partitions disagree, as may those of two histories.
+    #[must_use]
+    pub fn compare_records(&self, other: &Self) -> Option<Ordering> {
+        let last_ms = |topic: &Self| {
+            let times_ms = topic.partitions.iter().map(|partition| partition.time_ms);
+            times_ms.max().filter(|time_ms| *time_ms > 0)
+        };
+        // Offsets alone would let the longer log of a lost cluster win over the one that has replaced it.
+        let by_time = last_ms(self)
+            .zip(last_ms(other))
+            .map(|(own, other)| own.cmp(&other));
+        if self.id != other.id {
+            return by_time;
+        }
+        let pairs = self.partitions.iter().zip(&other.partitions);
+        let by_offsets = pairs.map(|(own, other)| own.offsets.end.cmp(&other.offsets.end));
+        let by_count = self.partitions.len().cmp(&other.partitions.len());
+        let mut orders = by_offsets
+            .chain([by_count])
+            .chain(by_time)
+            .filter(|order| order.is_ne());
+        let first = orders.next().unwrap_or(Ordering::Equal);
+        orders.all(|order| order == first).then_some(first)
+    }
+
     /// Fails unless the signature of its manifest, which is in `path`, proves all of this topic.
     pub(crate) fn require_proven(&self, path: &Path) -> Result<(), ArchiveError> {
         if !self.is_unproven && self.files().all(|file| file.sha256.is_some()) {
@@ -112,6 +138,9 @@ pub struct SavedPartition {
     /// Files that hold the partition's records, in offset order. The first file may also contain records before
     /// `offsets.start`. The list is empty if the backup is a stream.
     pub(crate) files: Vec<SavedFile>,
+    /// Number of runs that have continued these files. It tells which of them the next run checks for damage.
+    #[serde(default)]
+    pub(crate) runs: u64,
 }
 
 impl SavedPartition {
@@ -121,6 +150,7 @@ impl SavedPartition {
             epoch: Position::EMPTY.epoch,
             time_ms: 0,
             files: Vec::new(),
+            runs: 0,
         }
     }
 

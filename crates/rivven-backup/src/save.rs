@@ -50,15 +50,17 @@ pub struct Saved {
     pub not_noted: Option<WriteError>,
     /// First error of each group that has a key which is no offset. The backup has all other offsets.
     pub unreadable_offsets: Vec<GroupError>,
+    /// Damage that was found in files of earlier backups. This backup has new copies of their records.
+    pub damage: Vec<ArchiveError>,
 }
 
 impl Backups {
     /// Adds a backup to `dir`. Copies only the records that the directory lacks, even if an earlier backup was
-    /// interrupted.
+    /// interrupted. Checks the files that it takes over, and copies a partition again if one of them is damaged.
     ///
     /// # Errors
-    /// Fails if no topic could be saved. If only some topics fail, the call succeeds and [`Saved::failures`] names
-    /// them.
+    /// Fails if the volume of earlier backups is not mounted, or if no topic could be saved. If only some topics fail, the
+    /// call succeeds and [`Saved::failures`] names them.
     pub async fn save(
         &self,
         dir: &Path,
@@ -93,6 +95,8 @@ impl Backups {
         progress: &Progress,
         run: &mut BackupRun,
     ) -> Result<Saved, ArchiveError> {
+        let note = options.note_for(dir);
+        self.check_volume(dir, note.node).await?;
         let taken_ms = unix_ms();
         let bytes_before = progress.bytes();
         let open = {
@@ -102,19 +106,11 @@ impl Backups {
         };
         let directory = Arc::new(self.blocking(open).await?);
         let (planned, unreadable_offsets) = self.plan(&options.readable_topics(), taken_ms).await?;
-        if options.is_whole_cluster {
-            self.keep_lost_topics(&directory, &options.note_for(dir), options, &planned)
-                .await?;
-        }
+        let known_s = self.last_known_s(&note, options).await;
+        self.keep_lost_topics(&directory, known_s, options, &planned)
+            .await?;
         for topic in planned.iter().flatten() {
-            for (number, partition) in (0..).zip(&topic.saved.partitions) {
-                let saved_end = directory
-                    .head(topic.saved.id, number)
-                    .map_or(0, |head| head.offsets.end);
-                progress.expect(count(
-                    &(saved_end.max(partition.offsets.start)..partition.offsets.end),
-                ));
-            }
+            progress.expect(new_records(&directory, &topic.saved));
         }
         let copier = Copier {
             backups: self,
@@ -147,6 +143,7 @@ impl Backups {
         };
         let is_carried = options.carried_topics();
         let other_history = directory.kept_previous();
+        let damage = directory.take_damage();
         let new = topics.clone();
         // A retry copies only some topics, and so says nothing about the rate.
         let written_bytes = options
@@ -155,6 +152,7 @@ impl Backups {
             .then(|| progress.bytes() - bytes_before);
         let mut measured = run.clone();
         let finish = move || {
+            directory.keep_unknown(known_s)?;
             let number = directory.finish(new, is_carried, kind)?;
             if let Some(written_bytes) = written_bytes {
                 directory.measure(&mut measured, written_bytes);
@@ -173,7 +171,18 @@ impl Backups {
             other_history,
             not_noted,
             unreadable_offsets,
+            damage,
         })
+    }
+
+    /// Time of the last backup in the place of `note` that the cluster remembers. For a run of all topics, only such runs count.
+    async fn last_known_s(&self, note: &BackupNote, options: &SaveOptions) -> Option<u64> {
+        let stored = note.load(&self.kv).await.ok()??;
+        let known_s = match options.is_whole_cluster {
+            true => stored.listed_s,
+            false => stored.listed_s.max(stored.taken_s),
+        };
+        known_s.filter(|_| stored.place == note.place)
     }
 
     /// Sets the previous backup aside if it has a topic that the cluster lacks, and the cluster does not remember that backup.
@@ -181,7 +190,7 @@ impl Backups {
     async fn keep_lost_topics(
         &self,
         directory: &Arc<DirectoryWriter>,
-        note: &BackupNote,
+        known_s: Option<u64>,
         options: &SaveOptions,
         planned: &[Result<PlannedTopic, ArchiveError>],
     ) -> Result<(), ArchiveError> {
@@ -200,11 +209,7 @@ impl Backups {
         else {
             return Ok(());
         };
-        let stored = note.load(&self.kv).await.ok().flatten();
-        let listed_s = stored
-            .filter(|stored| stored.place == note.place)
-            .and_then(|stored| stored.listed_s);
-        if listed_s >= Some(missing_ms / 1_000) {
+        if known_s >= Some(missing_ms / 1_000) {
             return Ok(());
         }
         let directory = Arc::clone(directory);
@@ -252,6 +257,7 @@ impl Backups {
             other_history: None,
             not_noted,
             unreadable_offsets,
+            damage: Vec::new(),
         })
     }
 
@@ -300,6 +306,20 @@ impl Backups {
         let notes = stream::iter(ids).map(|id| self.logs.note_backup(id, taken_ms));
         notes.buffer_unordered(AT_ONCE).try_collect().await
     }
+}
+
+/// Number of the planned records of `topic` that `directory` lacks.
+fn new_records(directory: &DirectoryWriter, topic: &SavedTopic) -> u64 {
+    let of_partition = |(number, partition): (u32, &SavedPartition)| {
+        let saved_end = directory
+            .head(topic.id, number)
+            .map_or(0, |head| head.offsets.end);
+        count(&(saved_end.max(partition.offsets.start)..partition.offsets.end))
+    };
+    (0..)
+        .zip(&topic.partitions)
+        .map(of_partition)
+        .fold(0, u64::saturating_add)
 }
 
 /// Copies topics into a directory.

@@ -20,6 +20,7 @@ use std::{
 
 use rivven_cluster::{
     Cluster, ClusterConfig, ProblemKind, StartError, WeakCluster,
+    disk,
     lifecycle::{BackupKind, BackupNote, BackupSeries},
     services::{Service, ServiceBudget, ServiceFinding, ServiceReport},
     unix_ms,
@@ -47,8 +48,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay before a failed backup is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Adds the records of all topics to the scheduled backups of this node, if `config.backup.records` is set. Runs
-/// `config.backup.copy_program` after each backup, if that is set.
+/// Adds the records of all topics to the scheduled backups of this node, if any node stores records and
+/// `config.backup.records` is not `false`. Runs `config.backup.copy_program` after each backup, if that is set.
 ///
 /// The records are saved to the directory `CLUSTER-node-N-records` in `config.backup.dir`. A failure shows as
 /// `backup-failed` in the status.
@@ -77,7 +78,7 @@ pub fn schedule(cluster: &Cluster, config: &ClusterConfig) -> Result<(), StartEr
             dir: dir.clone(),
             interval,
             note: note(BackupKind::Copy),
-            kv: cluster.kv(),
+            backups: cluster.into(),
         };
         let failures = Arc::clone(&failures);
         let finding = |message| ServiceFinding::of(ProblemKind::BackupCopyFailed, message);
@@ -93,6 +94,7 @@ pub fn schedule(cluster: &Cluster, config: &ClusterConfig) -> Result<(), StartEr
         backups: cluster.into(),
         interval,
         keep: backup.keep.and_then(|keep| NonZeroUsize::new(keep as usize)),
+        is_store_enabled: config.records.enabled == Some(true),
         note: has_records.then(|| note(BackupKind::Records)),
         failures,
         saves,
@@ -108,6 +110,8 @@ struct Schedule {
     dir: PathBuf,
     interval: Duration,
     keep: Option<NonZeroUsize>,
+    /// Whether the configuration lets this node store records.
+    is_store_enabled: bool,
     /// `None` if only the keys are saved.
     note: Option<BackupNote>,
     failures: Arc<LastFailures>,
@@ -150,11 +154,16 @@ impl Schedule {
             let due = rounds.poll_due(keys, Instant::now(), unix_ms());
             if let Some(round) = due.filter(|_| self.note.is_some()) {
                 let saved_before = round.saved.len();
-                failure = Box::pin(self.save(&mut round.saved)).await.err();
+                let has_records = Box::pin(self.has_records()).await;
+                if has_records {
+                    failure = Box::pin(self.save(&mut round.saved)).await.err();
+                }
                 if let Some(error) = &failure {
                     tracing::warn!(error = ?error.to_string(), "the records are not saved");
                 }
-                round.failed_at = failure.is_some().then(Instant::now);
+                // The nodes that store the records of these topics may answer later.
+                let is_undecided = !has_records && self.has_topics();
+                round.failed_at = (failure.is_some() || is_undecided).then(Instant::now);
                 if round.saved.len() > saved_before {
                     records_s = Some(unix_ms() / 1_000);
                 }
@@ -164,6 +173,28 @@ impl Schedule {
             self.saves
                 .send_if_modified(|known| std::mem::replace(known, newest_s) != newest_s);
         }
+    }
+
+    /// Whether any node stores records, or has done so.
+    async fn has_records(&self) -> bool {
+        let dir = self.dir.clone();
+        let has_saved = self.backups.blocking(move || Ok(disk::is_dir(&dir))).await;
+        let Some(cluster) = self.cluster.upgrade() else {
+            return false;
+        };
+        self.is_store_enabled
+            || has_saved.unwrap_or(false)
+            || cluster
+                .health()
+                .await
+                .nodes
+                .iter()
+                .any(|node| node.store.is_some())
+    }
+
+    fn has_topics(&self) -> bool {
+        let has_topics = |cluster: Cluster| cluster.partitions().assignments().topics().next().is_some();
+        self.cluster.upgrade().is_some_and(has_topics)
     }
 
     async fn last_backup(&self) -> Option<LastBackup> {
@@ -225,9 +256,11 @@ fn finding(error: &ArchiveError, keys: KeysBackup) -> Option<ServiceFinding> {
     let mut finding = ServiceFinding::of(ProblemKind::BackupFailed, message);
     match error {
         // Both backups need the same volume, and a quorum.
-        ArchiveError::Io { .. } | ArchiveError::Groups(_) if keys.has_failed => return None,
+        ArchiveError::Io { .. } | ArchiveError::Volume(_) | ArchiveError::Groups(_) if keys.has_failed => {
+            return None;
+        }
         ArchiveError::Log { cause, .. } if matches!(**cause, LogError::NotStored) => {
-            finding.message += ". If this cluster is to store no records, remove `backup.records`";
+            finding.message += ". If this cluster is to store no records, set `backup.records: false`";
             finding.command = Some("rivven-node config check FILE".to_owned());
         }
         ArchiveError::Log { topic, .. } | ArchiveError::Changed { topic, .. } => {

@@ -4,6 +4,7 @@ mod model;
 mod signatures;
 
 use std::{
+    cmp::Ordering,
     fs,
     io::Cursor,
     num::NonZeroUsize,
@@ -17,7 +18,8 @@ use rivven_group::Offset;
 use rivven_log::Batch;
 
 use crate::{
-    Archive, ArchiveError, Progress, RestoreTarget, SaveOptions, SavedTopic, Selection, TopicInfo,
+    Archive, ArchiveError, Progress, RestoreTarget, SaveOptions, SavedPartition, SavedTopic, Selection,
+    TopicInfo,
     directory::{layout::Kind, writer::DirectoryWriter},
     list,
     manifest::GroupOffsets,
@@ -238,6 +240,97 @@ fn any_changed_cut_or_missing_file_is_named_and_the_next_backup_is_whole() {
     assert!(verify(dir, &Progress::default()).unwrap().is_empty());
 }
 
+#[test]
+fn a_backup_never_builds_on_a_changed_file() {
+    const WEEK_MS: u64 = 7 * 86_400_000;
+    // A run appends to a recent file, and only refers to an old one.
+    for later_ms in [200, 2 * WEEK_MS] {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        save(dir, 100, 2, 0..3);
+        let file = files(dir).remove(0);
+        let mut bytes = fs::read(&file).unwrap();
+        *bytes.last_mut().unwrap() ^= 1;
+        fs::write(&file, bytes).unwrap();
+
+        let directory = open(dir, later_ms, 2);
+        let (topic, copied) = copy(&directory, later_ms, 0..4);
+        assert_eq!(copied, 4);
+        let found = directory.take_damage();
+        assert!(
+            matches!(&found[..], [ArchiveError::Damaged { path, .. }] if *path == file),
+            "{found:?}"
+        );
+        directory.finish(vec![topic], |_| true, Kind::Complete).unwrap();
+        drop(directory);
+        assert_eq!(offsets(dir, &Selection::default()), [0, 1, 2, 3]);
+
+        assert_eq!(save(dir, later_ms + 1, 2, 0..5), 1);
+        assert!(verify(dir, &Progress::default()).unwrap().is_empty());
+    }
+}
+
+#[test]
+fn all_backups_that_a_cluster_does_not_know_outlive_its_own() {
+    for (known_s, kept) in [
+        (None, vec![1, 2, 3, 7]),
+        (Some(1), vec![2, 3, 7]),
+        (Some(3), vec![3, 7]),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        for day in 1..=3 {
+            save(dir, day * 1_000, 3, day..day + 1);
+        }
+        let directory = open(dir, 4_000, 3);
+        directory.keep_previous().unwrap();
+        directory.keep_unknown(known_s).unwrap();
+        drop(directory);
+        for day in 4..=7 {
+            save(dir, day * 1_000, 1, 0..0);
+        }
+        assert_eq!(numbers(dir), kept);
+    }
+}
+
+#[test]
+fn a_time_selects_no_earlier_backup_whose_clock_was_ahead() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    save(dir, 9_000, 0, 0..1);
+    save(dir, 200, 0, 0..2);
+    save(dir, 300, 0, 0..3);
+    let selection = Selection {
+        until_ms: Some(150),
+        ..Selection::default()
+    };
+    assert_eq!(offsets(dir, &selection), [0, 1]);
+}
+
+#[test]
+fn versions_of_a_topic_are_ordered_by_their_records() {
+    let version = |taken_ms, ends: [u64; 2], time_ms| SavedTopic {
+        partitions: Vec::from(ends.map(|end| SavedPartition {
+            time_ms,
+            ..SavedPartition::empty_at(end)
+        })),
+        ..topic(taken_ms)
+    };
+    let own = version(100, [5, 5], 50);
+    assert_eq!(
+        own.compare_records(&version(900, [5, 4], 40)),
+        Some(Ordering::Greater)
+    );
+    assert_eq!(
+        own.compare_records(&version(900, [5, 5], 50)),
+        Some(Ordering::Equal)
+    );
+    assert_eq!(own.compare_records(&version(10, [6, 5], 0)), Some(Ordering::Less));
+    assert_eq!(own.compare_records(&version(10, [6, 4], 50)), None);
+    // The longer log of a cluster that was lost before this one began.
+    assert_eq!(own.compare_records(&version(10, [9, 9], 5)), None);
+}
+
 fn golden(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/golden")
@@ -306,6 +399,24 @@ fn a_group_keeps_a_readable_offset_and_never_stands_beyond_the_end() {
     assert_eq!(written(15, Some(12), false), Some(12));
     assert_eq!(written(15, Some(25), true), Some(20));
     assert_eq!(written(15, Some(5), true), Some(15));
+}
+
+#[test]
+fn a_list_of_failed_records_ends_with_the_restored_records() {
+    // Record 12 has failed, and the next new one has this epoch and offset.
+    let listing = |epoch: u64, next: u64| {
+        let numbers = [12, epoch, next, 12].map(u64::to_be_bytes).concat();
+        let offset = Offset::new(12, [b"RVF1\x01".as_slice(), &numbers, &[0; 6]].concat());
+        GroupOffsets::from([("g".into(), [(0, offset)].into())])
+    };
+    let mut topic = topic(0);
+    topic.groups = listing(3, 90);
+    let mut target = RestoreTarget::new("orders");
+    target.partitions_with_saved_epochs = 1;
+    for present in [GroupOffsets::new(), listing(3, 70)] {
+        let changes = changed_offsets(&topic, &target, ID, std::slice::from_ref(&(10..20)), present);
+        assert_eq!(changes, listing(0, 20));
+    }
 }
 
 #[test]

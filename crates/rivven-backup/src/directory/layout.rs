@@ -71,6 +71,16 @@ pub(crate) struct Heads {
     pub(super) topics: BTreeMap<u64, BTreeMap<u32, SavedPartition>>,
 }
 
+impl Heads {
+    /// Size of the files for which `counts` holds.
+    pub(super) fn bytes(&self, counts: impl Fn(&SavedFile) -> bool) -> u64 {
+        let partitions = self.topics.values().flat_map(BTreeMap::values);
+        let files = partitions.flat_map(|partition| &partition.files);
+        let sizes = files.filter(|file| counts(file)).map(|file| file.bytes);
+        sizes.fold(0, u64::saturating_add)
+    }
+}
+
 impl Layout {
     pub(crate) fn of(root: &Path) -> Self {
         Self {

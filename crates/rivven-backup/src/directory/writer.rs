@@ -1,7 +1,7 @@
 //! [`DirectoryWriter`]: adds one backup to a directory, and deletes old ones. All methods block.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     fs::TryLockError,
     io::{self, BufWriter, Write},
     num::NonZeroUsize,
@@ -22,12 +22,15 @@ use tokio::time::Instant;
 
 use super::{
     layout::{Heads, Kind, Layout, MODE, ManifestName},
+    reader,
+    reread::Reread,
     retention,
 };
 use crate::{
     error::ArchiveError,
     manifest::{Manifest, SavedFile, SavedPartition, SavedTopic},
     options::SaveOptions,
+    progress::Progress,
     signature::{Chain, Origin, Signed, can_sign},
 };
 
@@ -62,6 +65,7 @@ pub(crate) struct DirectoryWriter {
     signer: Option<NodeIdentity>,
     /// Whether this run copies the records of files without a digest again, so that its signature covers them.
     replaces_unproven: bool,
+    reread: Reread,
     state: Mutex<State>,
 }
 
@@ -74,6 +78,8 @@ struct State {
     begun: BTreeSet<u64>,
     /// Newest manifest that can be read.
     previous: Option<(ManifestName, Manifest)>,
+    /// Damage that this run has found in the files of earlier backups.
+    damage: Vec<ArchiveError>,
 }
 
 impl DirectoryWriter {
@@ -82,21 +88,7 @@ impl DirectoryWriter {
     pub(crate) fn open(root: &Path, taken_ms: u64, options: &SaveOptions) -> Result<Self, ArchiveError> {
         let cluster_id = options.cluster_id.as_str();
         let layout = Layout::of(root);
-        if let Some(parent) = root
-            .parent()
-            .filter(|parent| !parent.as_os_str().is_empty() && !disk::is_dir(parent))
-        {
-            let missing = io::Error::new(io::ErrorKind::NotFound, "there is no such directory");
-            return Err(ArchiveError::io(parent)(missing));
-        }
-        if NODE_FILES
-            .iter()
-            .any(|name| disk::exists(&root.join(name)).unwrap_or(false))
-        {
-            return Err(ArchiveError::OfNode {
-                path: root.to_owned(),
-            });
-        }
+        check_place(root)?;
         disk::create_dir(&layout.batches_dir()).map_err(ArchiveError::io(root))?;
         let lock_file = File::update(&root.join("lock"), MODE).map_err(ArchiveError::io(root))?;
         lock_file.try_lock(false).map_err(|error| match error {
@@ -162,12 +154,14 @@ impl DirectoryWriter {
                 .map_or(0, |reserve| reserve.bytes_at(root)),
             signer: options.signer.clone(),
             replaces_unproven: heads_origin == Origin::Unproven,
+            reread: Reread::new(heads.bytes(|_| true), options.keep),
             state: Mutex::new(State {
                 heads,
                 heads_stored: Instant::now(),
                 freed_bytes: 0,
                 begun: BTreeSet::new(),
                 previous,
+                damage: Vec::new(),
             }),
         };
         // Delete old backups before this backup, and not only after it. On a full disk, an operator can then free space
@@ -180,11 +174,7 @@ impl DirectoryWriter {
     /// Whether this run signs, and a second copy of the files without a digest takes at most half of the free space.
     /// With less room, a backup without a signature is better than one that fails.
     fn can_replace_unproven(&self) -> bool {
-        let state = lock(&self.state);
-        let partitions = state.heads.topics.values().flat_map(BTreeMap::values);
-        let files = partitions.flat_map(|partition| &partition.files);
-        let unproven = files.filter(|file| file.sha256.is_none());
-        let bytes = unproven.map(|file| file.bytes).fold(0, u64::saturating_add);
+        let bytes = lock(&self.state).heads.bytes(|file| file.sha256.is_none());
         bytes > 0 && self.signer.as_ref().is_some_and(can_sign) && self.has_room(bytes.saturating_mul(2))
     }
 
@@ -218,15 +208,35 @@ impl DirectoryWriter {
         else {
             return Ok(());
         };
+        *name = self.set_aside(*name)?;
+        Ok(())
+    }
+
+    /// If the last backup is protected, also protects all others from after `known_s`, the time of the last backup that the
+    /// cluster knows. They are of the same lost history, and may have records that the last one lacks.
+    pub(crate) fn keep_unknown(&self, known_s: Option<u64>) -> Result<(), ArchiveError> {
+        if self.kept_previous().is_none() {
+            return Ok(());
+        }
+        let is_unknown = |topic: &SavedTopic| Some(topic.taken_ms / 1_000) > known_s;
+        for name in self.layout.manifests()? {
+            let manifest = self.layout.manifest(name).unwrap_or_default();
+            if name.kind != Kind::OtherHistory && manifest.topics.iter().any(is_unknown) {
+                self.set_aside(name)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn set_aside(&self, name: ManifestName) -> Result<ManifestName, ArchiveError> {
         let kept = ManifestName {
             kind: Kind::OtherHistory,
-            ..*name
+            ..name
         };
         let path = self.layout.manifest_path(kept);
-        disk::rename(&self.layout.manifest_path(*name), &path).map_err(ArchiveError::io(&path))?;
-        *name = kept;
+        disk::rename(&self.layout.manifest_path(name), &path).map_err(ArchiveError::io(&path))?;
         tracing::warn!(file = %path.display(), "an earlier backup has records that the cluster lacks; it is kept until you delete it");
-        Ok(())
+        Ok(kept)
     }
 
     /// Forgets where a partition continues. Call it after [`Self::keep_previous`]. Otherwise a partition that keeps
@@ -246,8 +256,8 @@ impl DirectoryWriter {
     /// Returns a writer that saves the records of a partition, beginning at the offset `start`.
     ///
     /// `head` lists the files that earlier backups have written for this partition. The writer appends to those files
-    /// if they contain the record at `start`, and if all of them still exist at their full length. Otherwise the writer
-    /// starts new files.
+    /// if they contain the record at `start`, and if it finds none of them damaged. Otherwise the writer starts new
+    /// files.
     pub(crate) fn partition(
         self: Arc<Self>,
         topic: TopicId,
@@ -262,8 +272,12 @@ impl DirectoryWriter {
             head
         });
         let is_replaced = |file: &SavedFile| self.replaces_unproven && file.sha256.is_none();
-        let is_usable = |file: &SavedFile| !is_replaced(file) && self.layout.is_whole(file);
-        let head = head.filter(|head| head.files.iter().all(is_usable));
+        let mut head = head.filter(|head| !head.files.iter().any(is_replaced));
+        if let Some(Err(error)) = head.as_mut().map(|head| self.check(head)) {
+            tracing::warn!(error = ?error.to_string(), "the records of a damaged backup are copied again");
+            lock(&self.state).damage.push(error);
+            head = None;
+        }
         PartitionWriter {
             saved: head.unwrap_or(SavedPartition::empty_at(start)),
             directory: self,
@@ -272,6 +286,39 @@ impl DirectoryWriter {
             output: None,
             unsynced_bytes: 0,
         }
+    }
+
+    /// Reads the files of `head` whose turn it is, and the one to which this run may append. Counts the run.
+    fn check(&self, head: &mut SavedPartition) -> Result<(), ArchiveError> {
+        let runs = head.runs;
+        head.runs = runs.wrapping_add(1);
+        for (index, file) in head.files.iter().enumerate() {
+            let may_grow = index + 1 == head.files.len() && self.takes_batches(file);
+            if may_grow || self.reread.is_due(file, runs) || !self.layout.is_whole(file) {
+                let topic = self.topic_name(file.topic);
+                reader::check(&self.layout, &topic, file, &Progress::default())
+                    .map_err(|damage| damage.error)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Name of a topic in the previous backup, or else its id.
+    fn topic_name(&self, id: TopicId) -> String {
+        let state = lock(&self.state);
+        let mut topics = state.previous.iter().flat_map(|(_, manifest)| &manifest.topics);
+        let topic = topics.find(|topic| topic.id == id);
+        topic.map_or_else(|| id.0.to_string(), |topic| topic.info.name.clone())
+    }
+
+    /// Whether `file` is neither too old nor too large for more batches.
+    const fn takes_batches(&self, file: &SavedFile) -> bool {
+        file.created_ms.abs_diff(self.taken_ms) < FILE_AGE_MS && file.bytes < FILE_BYTES
+    }
+
+    /// Returns the damage that this run has found in the files of earlier backups.
+    pub(crate) fn take_damage(&self) -> Vec<ArchiveError> {
+        std::mem::take(&mut lock(&self.state).damage)
     }
 
     /// Completes a backup of `topics` by writing its manifest, and returns the number of the new backup.
@@ -412,6 +459,25 @@ impl DirectoryWriter {
     }
 }
 
+fn check_place(root: &Path) -> Result<(), ArchiveError> {
+    if let Some(parent) = root
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty() && !disk::is_dir(parent))
+    {
+        let missing = io::Error::new(io::ErrorKind::NotFound, "there is no such directory");
+        return Err(ArchiveError::io(parent)(missing));
+    }
+    if NODE_FILES
+        .iter()
+        .any(|name| disk::exists(&root.join(name)).unwrap_or(false))
+    {
+        return Err(ArchiveError::OfNode {
+            path: root.to_owned(),
+        });
+    }
+    Ok(())
+}
+
 fn heads_of(manifest: &Manifest) -> Heads {
     let partitions = |topic: &SavedTopic| {
         let mut partitions = topic.partitions.clone();
@@ -516,9 +582,8 @@ impl PartitionWriter {
     /// and must not be overwritten.
     fn reopen(&self) -> Option<File> {
         let file = self.saved.files.last()?;
-        let is_recent = file.created_ms.abs_diff(self.directory.taken_ms) < FILE_AGE_MS;
         let output = File::change(&self.directory.layout.file_path(file)).ok()?;
-        (is_recent && file.bytes < FILE_BYTES && output.size().ok()? == file.bytes).then_some(output)
+        (self.directory.takes_batches(file) && output.size().ok()? == file.bytes).then_some(output)
     }
 
     fn create(&mut self) -> io::Result<File> {

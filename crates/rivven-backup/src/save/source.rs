@@ -118,6 +118,7 @@ async fn extent(log: PartitionLog) -> Result<SavedPartition, LogError> {
             epoch: end.epoch,
             time_ms: end.time_ms,
             files: Vec::new(),
+            runs: 0,
         },
         None => SavedPartition::empty_at(offsets.end),
     })

@@ -4,16 +4,15 @@
 
 use std::{io, path::PathBuf, process::Stdio, time::Duration};
 
-use rivven_cluster::{
-    Kv,
-    lifecycle::{BackupNote, BackupRun},
-};
+use rivven_cluster::lifecycle::{BackupNote, BackupRun, VolumeError};
 use tokio::{
     io::AsyncReadExt as _,
     process::{Child, Command},
     sync::watch,
     time::{sleep, timeout},
 };
+
+use crate::{backups::Backups, error::ArchiveError};
 
 /// Delay before a failed copy is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -32,7 +31,7 @@ pub(super) struct Copier {
     pub(super) dir: PathBuf,
     pub(super) interval: Duration,
     pub(super) note: BackupNote,
-    pub(super) kv: Kv,
+    pub(super) backups: Backups,
 }
 
 impl Copier {
@@ -61,7 +60,7 @@ impl Copier {
             let mut run = BackupRun::now(failure);
             // The copy is as old as the backup in it.
             run.taken_s = saved_s;
-            if let Err(cause) = self.note.store(&self.kv, Some(&run)).await {
+            if let Err(cause) = self.note.store(&self.backups.kv, Some(&run)).await {
                 tracing::warn!(cause, "the cluster has not learned of this copy");
             }
             match run.failure {
@@ -76,11 +75,17 @@ impl Copier {
 
     /// Time of the backup that was copied last before this process has started.
     async fn noted_s(&self) -> Option<u64> {
-        let note = self.note.load(&self.kv).await.ok()??;
+        let note = self.note.load(&self.backups.kv).await.ok()??;
         note.taken_s.filter(|_| note.failure.is_none())
     }
 
     async fn copy(&self) -> Result<(), String> {
+        // A cluster without a quorum cannot tell, and needs its copy all the more.
+        if let Err(ArchiveError::Volume(error)) = self.backups.check_volume(&self.dir, self.note.node).await
+            && matches!(*error, VolumeError::Absent { .. })
+        {
+            return Err(error.to_string());
+        }
         let mut command = Command::new(&self.program);
         command
             .arg(&self.dir)
