@@ -2,10 +2,12 @@
 //!
 //! The directory has the files of scheduled backups: those of `snapshot save`, and a directory of `records save`.
 
+mod choice;
 pub(crate) mod directory;
 mod estimate;
 mod inspect;
 pub(crate) mod keys;
+pub(crate) mod proof;
 mod restore;
 mod save;
 

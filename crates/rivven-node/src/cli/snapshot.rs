@@ -8,13 +8,14 @@ pub(crate) mod target;
 use std::{
     collections::BTreeMap,
     ffi::OsString,
-    fs::{self, File},
+    fs,
     io::{self, Write as _},
     path::{Path, PathBuf},
 };
 
 use clap::{Args, Subcommand};
 use rivven_cluster::{
+    disk,
     identity::date_text,
     lifecycle::BackupRun,
     offline::{self, BackupReport, MemberEntry, OfflineError, Refounding},
@@ -28,6 +29,7 @@ use self::{
 };
 use super::{
     args::origin::OriginArgs,
+    backup::proof::ProofArgs,
     failure::{Failure, not_written},
     output::{Output, printable, progress::Progress},
     runtime::block_on,
@@ -58,7 +60,7 @@ pub(crate) enum SnapshotCommand {
     /// Create a NEW cluster of one node from a backup. The new cluster has a different id, so it needs new
     /// certificates, unless you give --keep-certificates.
     ///
-    /// Create the certificates with `rivven-node cert init` before you restore. After the restore, start the node,
+    /// Create the certificates with `rivven-node cert init` before you restore, and name the old authority with --ca. After the restore, start the node,
     /// which leads alone. Then start the other nodes with empty data directories and the new certificates, so that they
     /// join. Nodes of the old cluster cannot join.
     ///
@@ -86,7 +88,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long)]
     keep_certificates: bool,
     #[command(flatten)]
-    origin: OriginArgs,
+    proof: ProofArgs,
 }
 
 pub(crate) fn run(command: SnapshotCommand, out: &mut Output) -> Result<(), Failure> {
@@ -121,6 +123,7 @@ fn save(file: &Path, force: bool, source: &SourceArgs, out: &mut Output) -> Resu
         );
         return Err(Failure::usage("file-not-written", message));
     }
+    source.check_volume(directory(file))?;
     let mut partial = partial_file(file)?;
     let checksum = block_on(async {
         let mut stream = source.open().await?;
@@ -170,7 +173,7 @@ fn partial_file(target: &Path) -> Result<NamedTempFile, Failure> {
 /// Renames the synced file to `target`, and syncs the directory.
 fn finish(partial: NamedTempFile, target: &Path) -> Result<(), Failure> {
     let renamed = partial.persist(target).map_err(|error| error.error);
-    let synced = renamed.and_then(|_| File::open(directory(target))?.sync_all());
+    let synced = renamed.and_then(|_| disk::sync_dir(directory(target)));
     synced.map_err(|error| not_written(target, &error))
 }
 
@@ -180,11 +183,10 @@ fn directory(file: &Path) -> &Path {
 }
 
 fn restore(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
+    let origin = args.proof.for_node(args.keep_certificates)?;
     let target = Target::load(args.config, args.tls_dir, args.data_dir, args.keep_certificates)?;
     let create_copy = || file_near(&target.data_dir());
-    pipe::read_backup(&args.file, create_copy, |file| {
-        target.restore(file, &args.origin, out)
-    })?;
+    pipe::read_backup(&args.file, create_copy, |file| target.restore(file, &origin, out))?;
     out.line("if your program stores partition data: once all nodes have joined, run `rivven-node topic elect --all --reason restore`");
     out.line("if the records are lost too, run `rivven-node records restore DIR --fill` instead");
     Ok(())

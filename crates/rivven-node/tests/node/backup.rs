@@ -98,7 +98,10 @@ struct Restore {
 impl Restore {
     fn command(&self, file: &Path, data: &Path) -> Command {
         let mut command = program(["snapshot", "restore"]);
-        command.arg(file).arg("--config").arg(&self.spec.config);
+        command
+            .arg(file)
+            .args(["--unsigned", "--config"])
+            .arg(&self.spec.config);
         command.arg("--tls-dir").arg(&self.certs).arg("--data-dir");
         command.arg(data);
         command

@@ -153,13 +153,16 @@ async fn damage_is_named_and_accepted_losses_stay_visible() {
         .path();
     let bytes = fs::read(&file).unwrap();
     fs::write(&file, &bytes[..bytes.len() - 1]).unwrap();
-    for words in ["records verify saved", "records restore saved --as copy"] {
+    for words in [
+        "records verify saved",
+        "records restore saved --as copy --unsigned",
+    ] {
         let error = fails(&mut site.command(words), 1, "backup-damaged");
         assert!(error.contains("offsets 1 to 1 of orders/0"), "{error}");
     }
     assert!(!site.run("topic list").contains("copy"));
 
-    site.run("records restore saved --as copy --accept-loss");
+    site.run("records restore saved --as copy --accept-loss --unsigned");
     site.0.app("produce copy -p 0", b"later\n");
     let (saved, exit) = said(site.command("records save second copy").output().unwrap());
     assert!(
@@ -307,7 +310,6 @@ async fn scheduled_backups_bring_back_keys_records_and_positions_after_all_disks
 
     let schedule = |config: &mut ClusterConfig| {
         config.backup.dir = Some(backups.clone());
-        config.backup.records = Some(true);
         Ok(())
     };
     site.0.0.configure(2, schedule).unwrap();
@@ -331,10 +333,14 @@ async fn scheduled_backups_bring_back_keys_records_and_positions_after_all_disks
     site.run("cert init --nodes 1,2,3 --out tls");
     site.run("cert issue --ca tls --operator ann");
     let config = site.0.0.node(1).unwrap().spec().config.display().to_string();
-    site.run(&format!("snapshot restore {keys} --ca old-tls --config {config}"));
+    let restore = format!("snapshot restore {keys} --config {config}");
+    fails(&mut site.command(&restore), 2, "backup-authority-unusable");
+    site.run(&format!("{restore} --ca old-tls"));
     site.0.0.start_all().unwrap();
     site.0.0.wait_ready(&[1, 2, 3], LIMIT).await.unwrap();
-    site.run(&format!("records restore {records} --fill --timeout 30s"));
+    let restore = format!("records restore {records} --fill --timeout 30s");
+    fails(&mut site.command(&restore), 1, "backup-not-authentic");
+    site.run(&format!("{restore} --ca old-tls"));
 
     assert_eq!([site.read("orders"), site.read("paid")], expected);
     assert_eq!(site.read("paid --group billing").len(), 7);
@@ -377,6 +383,22 @@ async fn count_sales(site: &Site, count: u64) -> [Reply; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_program_with_records_that_does_not_schedule_them_fails_its_backups() {
+    let mut site = Site::start(Shell::prepare(1)).await;
+    site.0.0.node_mut(1).unwrap().terminate(LIMIT).await.unwrap();
+    fs::create_dir(site.path("saved")).unwrap();
+    let schedule = |config: &mut ClusterConfig| {
+        config.backup.dir = Some(site.path("saved"));
+        Ok(())
+    };
+    site.0.0.configure(1, schedule).unwrap();
+    let (node, _admin) = start_sales(&site).await;
+    site.await_status(|text| text.contains("backup-failed") && text.contains("lacks the records"))
+        .await;
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restored_state_counts_each_restored_record_once() {
     let mut site = Site::start(Shell::prepare(1)).await;
     site.0.0.node_mut(1).unwrap().terminate(LIMIT).await.unwrap();
@@ -398,7 +420,7 @@ async fn a_restored_state_counts_each_restored_record_once() {
         "snapshot restore cluster.backup --ca old-tls --config {config}"
     ));
     let (node, _admin) = start_sales(&site).await;
-    site.run("records restore saved --fill --timeout 30s");
+    site.run("records restore saved --fill --ca old-tls --timeout 30s");
 
     let total = |sales, cents| Reply::Total(Total { sales, cents });
     assert_eq!(count_sales(&site, 3).await, [total(2, 11), total(3, 111)]);

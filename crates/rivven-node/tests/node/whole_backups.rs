@@ -3,12 +3,13 @@
 use std::{
     fs::{self, File},
     os::unix::fs::PermissionsExt as _,
+    path::PathBuf,
     process::Command,
     time::Duration,
 };
 
 use anyhow::ensure;
-use rivven_cluster::{ClusterConfig, unix_ms};
+use rivven_cluster::{ClusterConfig, lifecycle::BackupVolume, unix_ms};
 use rivven_node::harness::Harness;
 
 use crate::{
@@ -30,7 +31,6 @@ impl Site {
         let dir = self.path(name);
         let schedule = |config: &mut ClusterConfig| {
             config.backup.dir = Some(dir.clone());
-            config.backup.records = Some(true);
             Ok(())
         };
         self.0.0.configure(1, schedule).unwrap();
@@ -56,6 +56,15 @@ impl Site {
             self.0.0.node_mut(*node).unwrap().start().unwrap();
         }
         self.0.0.wait_ready(nodes, LIMIT).await.unwrap();
+    }
+
+    /// The one file in `dir` whose name ends with `suffix`.
+    #[track_caller]
+    fn only_file(&self, dir: &str, suffix: &str) -> PathBuf {
+        let mut names = rivven_cluster::disk::names(&self.path(dir)).unwrap();
+        names.retain(|name| name.ends_with(suffix));
+        assert_eq!(names.len(), 1, "{names:?}");
+        self.path(dir).join(&names[0])
     }
 
     fn fencing_token(&self) -> u64 {
@@ -407,20 +416,110 @@ async fn a_former_leader_without_a_quorum_does_not_stop_the_restored_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backups_that_have_vanished_are_noticed() {
+async fn backups_of_keys_that_have_vanished_are_noticed() {
     let site = Site::start(Shell::prepare(1)).await;
     site.produce("orders", 0..2);
-    let save = || said(site.command("backup save saved --every 1d").output().unwrap()).0;
-    assert!(!save().contains("mounted"));
-    for entry in fs::read_dir(site.path("saved")).unwrap() {
-        let path = entry.unwrap().path();
-        if path.extension().is_some_and(|extension| extension == "backup") {
-            fs::remove_file(path).unwrap();
-        }
-    }
+    site.run("backup save saved");
+    fs::remove_file(site.only_file("saved", ".backup")).unwrap();
     fails(&mut site.command("backup verify saved"), 1, "backup-incomplete");
-    fs::remove_dir_all(site.path("saved")).unwrap();
-    assert!(save().contains("check that its volume is mounted"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_command_saves_below_the_mount_point_of_an_absent_volume() {
+    let site = Site::start(Shell::prepare(1)).await;
+    let volume = site.path("volume");
+    fs::create_dir(&volume).unwrap();
+    // A run has stored this key while a volume was mounted there.
+    let (key, _) = BackupVolume::of(&volume, None).forbidden_keys().remove(0);
+    site.run(&format!("kv put {key} mounted"));
+    for words in [
+        "backup save volume",
+        "backup save volume/monday --every 1d",
+        "records save volume/records",
+        "snapshot save volume/keys",
+    ] {
+        let error = fails(&mut site.command(words), 1, "backup-volume-absent");
+        assert!(error.contains(&key), "{error}");
+    }
+    assert_eq!(fs::read_dir(&volume).unwrap().count(), 0);
+    site.run(&format!("kv delete {key}"));
+    site.run("backup save volume");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_accepts_no_backup_without_a_signature_of_the_callers_authority() {
+    let site = Site::start(Shell::prepare(1)).await;
+    site.produce("orders", 0..2);
+    site.run("kv put greeting hello");
+    site.run("backup save saved");
+    let manifest = site.only_file("saved", "-records").join("000001.manifest");
+    let text = fs::read_to_string(&manifest).unwrap();
+    let (fields, _) = text.lines().last().unwrap().split_once(",\"signature\"").unwrap();
+    let json = format!("{fields}}}");
+    let checksum = crc32c::crc32c(json.as_bytes());
+    fs::write(manifest, format!("rivven-records 1\n{checksum:08x}\n{json}")).unwrap();
+    let restore = "backup restore saved orders --as copy";
+    fails(&mut site.command(restore), 1, "backup-not-signed");
+    site.run(&format!("{restore} --unsigned"));
+
+    site.run("cert init --nodes 1 --out foreign");
+    site.run("cert issue --ca foreign --operator bob");
+    let export = "kv export --backup saved --tls-dir foreign/operator-bob";
+    fails(&mut site.command(export), 1, "backup-not-authentic");
+    assert!(site.run(&format!("{export} --ca tls")).contains("hello"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_decides_between_two_series_and_the_other_is_named() {
+    let mut site = Site::start(Shell::prepare(1)).await;
+    site.run("kv put price old");
+    site.run("backup save saved");
+    let file = site.only_file("saved", ".backup");
+    let name = file
+        .file_name()
+        .unwrap()
+        .to_str()
+        .unwrap()
+        .replace("-job-2", "-job-3");
+    fs::rename(&file, file.with_file_name(&name)).unwrap();
+    site.run("kv put price new");
+    site.restart_with_schedule("saved").await;
+    logged(site.0.0.node(1).unwrap(), "records saved").await;
+
+    let (text, exit) = said(site.command("kv export price --backup saved").output().unwrap());
+    assert!(exit == Some(0) && text.contains("\"new\""), "{text}");
+    assert!(text.contains(&format!("{name} is passed over")), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_time_chooses_the_backup_that_an_earlier_restore_has_set_aside() {
+    let mut site = Site::start(Shell::prepare(1)).await;
+    site.run("kv put day monday");
+    site.run("backup save saved");
+    let monday = site.only_file("saved", ".backup");
+    site.run("kv put day tuesday");
+    site.run("backup save saved");
+    let evening_s = unix_ms() / 1_000;
+    site.0.0.kill_all().unwrap();
+    site.restore_keys_with(&format!(" --keys {}", monday.display()));
+    site.start_nodes(&[1]).await;
+    // Backups of keys are dated to the second.
+    until("the next second has begun", async || {
+        ensure!(unix_ms() / 1_000 > evening_s);
+        Ok(())
+    })
+    .await;
+    // The records of `orders` are not restored, so only the keys are saved.
+    site.command("backup save saved --timeout 2s").output().unwrap();
+    site.only_file("saved", ".other-history.backup");
+
+    let export = format!("kv export day --backup saved --until @{evening_s}999");
+    assert!(site.run(&export).contains("tuesday"));
+    let (text, _) = said(site.command("kv export day --backup saved").output().unwrap());
+    assert!(
+        text.contains("monday") && text.contains(".other-history.backup is passed over"),
+        "{text}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

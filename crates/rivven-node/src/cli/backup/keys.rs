@@ -8,7 +8,7 @@ use rivven_cluster::{
     offline::{self, BackupContent},
 };
 
-use super::directory::Directory;
+use super::{choice, directory::Directory};
 use crate::cli::{
     failure::Failure,
     kv::dump::OWN_KEYS,
@@ -37,27 +37,21 @@ pub(crate) struct Lack {
 }
 
 impl Directory {
-    /// Newest intact backup of keys, or the last one before `until_ms`. Warns of damaged ones.
+    /// Newest intact backup of keys, or the last one before `until_ms`. Warns of each one that is damaged, or may be better.
     pub(crate) fn choose_keys(&self, until_ms: Option<u64>) -> Result<Chosen, Failure> {
-        let is_in_time =
-            |saved: &SavedBackup| until_ms.is_none_or(|until_ms| saved.taken_s <= until_ms / 1_000);
-        let is_candidate =
-            |saved: &&SavedBackup| is_in_time(saved) && (until_ms.is_some() || !saved.is_other_history);
-        let mut queues = Vec::from_iter(
-            self.series
-                .iter()
-                .map(|series| Vec::from_iter(series.keys.iter().filter(is_candidate))),
-        );
-        // Within a series the log gives the order, whatever the clock said. Only the clock compares two series.
-        while let Some(saved) = queues
-            .iter_mut()
-            .max_by_key(|queue| queue.last().map(|saved| saved.taken_s))
-            .and_then(Vec::pop)
-        {
+        let mut unusable = Vec::new();
+        while let Some((saved, warnings)) = choice::newest(&self.series, until_ms, &unusable) {
             match offline::read_backup(&saved.file) {
-                Ok(content) => return self.chosen(saved, content),
-                Err(error) => remark(&format!("warning: an earlier backup is used, because {error}")),
+                Ok(content) => {
+                    let chosen = self.chosen(saved, content)?;
+                    warnings
+                        .iter()
+                        .for_each(|warning| remark(&format!("warning: {warning}")));
+                    return Ok(chosen);
+                }
+                Err(error) => remark(&format!("warning: a backup is passed over, because {error}")),
             }
+            unusable.push(saved);
         }
         let time = if until_ms.is_some() {
             " from before that time"
@@ -107,7 +101,8 @@ impl Directory {
     fn with_earlier(&self, saved: &SavedBackup, content: BackupContent) -> Chosen {
         let all = self.series.iter().flat_map(|series| &series.keys);
         let is_earlier = |other: &&SavedBackup| {
-            *other != saved && (other.is_other_history || other.taken_s <= saved.taken_s)
+            let is_before = other.taken_s <= saved.taken_s || other.last_index < saved.last_index;
+            *other != saved && (other.is_other_history || is_before)
         };
         let mut earlier = Vec::from_iter(all.filter(is_earlier).cloned());
         earlier.sort_by_key(|other| Reverse((other.is_other_history, other.taken_s, other.last_index)));

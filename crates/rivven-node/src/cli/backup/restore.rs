@@ -1,8 +1,9 @@
 //! `rivven-node backup restore`.
 
 use std::{
+    cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use clap::Args;
@@ -70,6 +71,7 @@ fn restore_keys(
     args: &RestoreArgs,
     out: &mut Output,
 ) -> Result<(), Failure> {
+    let origin = &args.records.proof.for_node(args.keep_certificates)?;
     let chosen = match &args.keys {
         Some(file) => directory.named_keys(file)?,
         None => directory.choose_keys(args.records.until)?,
@@ -123,7 +125,6 @@ fn restore_keys(
         out.line("warning: this backup brings back no key, topic or state");
     }
     drop(chosen);
-    let origin = &args.records.origin;
     if args.records.plan {
         let report = target.check(&file, origin)?;
         if let Some(warning) = origin_warning(report.signature.as_ref()) {
@@ -147,7 +148,8 @@ fn restore_keys(
             .ca
             .as_ref()
             .map(|ca| format!(" --ca {}", shell_quoted(&ca.to_string_lossy())));
-        let options = String::from_iter(until.into_iter().chain(ca));
+        let unsigned = args.records.proof.unsigned.then(|| " --unsigned".to_owned());
+        let options = String::from_iter(until.into_iter().chain(ca).chain(unsigned));
         out.line(format_args!(
             "once all nodes are ready, restore the records: `rivven-node backup restore {dir}{options}`"
         ));
@@ -180,7 +182,8 @@ fn describe_records(directory: &Directory, chosen: &Chosen, out: &mut Output) ->
 }
 
 /// Chooses the directory of records that has most of the named topics, or else of those that wait for their records. Among
-/// equals, the newest wins. Warns of the topics that it lacks. Returns it, and the other directories of the cluster.
+/// equals, the one whose records reach furthest wins. Warns of the topics that it lacks. Returns it, and the other
+/// directories of the cluster.
 async fn choose_records(
     session: &mut Session,
     directory: Directory,
@@ -232,18 +235,13 @@ async fn choose_records(
             .into_iter()
             .map(|series| (series.topics(), series.records_dir)),
     );
-    let rank = |topics: &BTreeMap<String, Versions>| {
-        let found = topics
-            .iter()
-            .filter(|(name, _)| wanted.is_empty() || wanted.contains(*name));
-        let times_ms = Vec::from_iter(found.map(|(_, versions)| versions.newest.taken_ms));
-        (times_ms.len().min(wanted.len()), times_ms.into_iter().max())
-    };
-    candidates.sort_by_key(|(topics, _)| rank(topics));
-    let (chosen, dir) = candidates.pop().ok_or_else(|| {
+    let (chosen, dir) = take_best(&mut candidates, &wanted).ok_or_else(|| {
         let message = "the directory has no backup of records, so its restore has only one step: with --config FILE, into a stopped node";
         Failure::runtime("backup-not-found", message)
     })?;
+    for (topics, other_dir) in &candidates {
+        warn_of_further_records(topics, other_dir, &chosen, named);
+    }
     for (topics, other_dir) in candidates.iter().filter(|_| named.is_empty()) {
         for name in topics.keys().filter(|name| !chosen.contains_key(*name)) {
             remark(&format!(
@@ -266,6 +264,57 @@ async fn choose_records(
     }
     other_dirs.retain(|other| *other != dir);
     Ok((dir, other_dirs))
+}
+
+/// Topics of one directory of records, by name.
+type Topics = BTreeMap<String, Versions>;
+
+/// Compares the newest version of each topic that both directories have.
+fn orders<'a>(own: &'a Topics, other: &'a Topics) -> impl Iterator<Item = (&'a String, Option<Ordering>)> {
+    own.iter().filter_map(|(name, versions)| {
+        Some((name, versions.newest.compare_records(&other.get(name)?.newest)))
+    })
+}
+
+/// Names the topics whose records in `dir` the `chosen` directory does not contain.
+fn warn_of_further_records(topics: &Topics, dir: &Path, chosen: &Topics, named: &[String]) {
+    for (name, order) in orders(topics, chosen) {
+        if order.is_none_or(Ordering::is_gt) && (named.is_empty() || named.contains(name)) {
+            remark(&format!(
+                "warning: {} has other or later records of topic {name}; name that directory to restore them",
+                dir.display()
+            ));
+        }
+    }
+}
+
+/// Removes the directory that has most of the `wanted` topics. The clock decides only if the records do not.
+fn take_best(
+    candidates: &mut Vec<(Topics, PathBuf)>,
+    wanted: &BTreeSet<String>,
+) -> Option<(Topics, PathBuf)> {
+    let is_wanted = |name: &String| wanted.is_empty() || wanted.contains(name);
+    let surpasses = |own: &Topics, other: &Topics| {
+        let orders = orders(own, other).filter(|(name, _)| is_wanted(name));
+        let orders = Vec::from_iter(orders.map(|(_, order)| order));
+        orders.contains(&Some(Ordering::Greater))
+            && orders.iter().all(|order| order.is_some_and(Ordering::is_ge))
+    };
+    let rank = |topics: &Topics| {
+        let count = topics.keys().filter(|name| wanted.contains(*name)).count();
+        let is_surpassed = candidates.iter().any(|(other, _)| surpasses(other, topics));
+        let found = topics.iter().filter(|(name, _)| is_wanted(name));
+        (
+            count,
+            !is_surpassed,
+            found.map(|(_, versions)| versions.newest.taken_ms).max(),
+        )
+    };
+    let (best, _) = candidates
+        .iter()
+        .enumerate()
+        .max_by_key(|(_, (topics, _))| rank(topics))?;
+    Some(candidates.remove(best))
 }
 
 /// Leaves only the series that has a backup `number`, if there is one. Fails if several have, since each counts from 1.

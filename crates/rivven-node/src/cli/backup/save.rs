@@ -10,7 +10,7 @@ use clap::Args;
 use rivven_backup::{ArchiveError, Progress, Saved};
 use rivven_cluster::{
     disk::{self, File},
-    lifecycle::{BackupKind, BackupNote, BackupOutlook, BackupRun, BackupSeries, SavedBackup},
+    lifecycle::{BackupKind, BackupNote, BackupOutlook, BackupRun, BackupSeries, BackupVolume, SavedBackup},
     unix_ms,
 };
 use serde_json::json;
@@ -135,7 +135,10 @@ async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Re
     let kv = session.client.kv();
     let note = |kind| BackupNote::new(kind, None, &args.dir, args.job.every);
     let mut warnings = Vec::new();
-    let lock = lock(&args.dir, &series);
+    let volume = BackupVolume::of(&args.dir, None).check(&kv).await;
+    let lock = volume
+        .map_err(ArchiveError::from)
+        .and_then(|()| lock(&args.dir, &series));
     if let Err(error) = &lock
         && args.job.every.is_some()
         && !matches!(error, ArchiveError::Locked { .. })
@@ -150,19 +153,6 @@ async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Re
     let _lock = lock?;
     let own = note(BackupKind::Keys).place;
     let is_own = |note: &BackupNote| note.node.is_none() && note.place == own;
-    let has_saved_here = health
-        .backups
-        .iter()
-        .any(|note| is_own(note) && note.taken_s.is_some());
-    if has_saved_here
-        && series.list().is_ok_and(|backups| backups.is_empty())
-        && !series.records_dir().is_dir()
-    {
-        warnings.push(format!(
-            "the earlier backups are no longer in {}; check that its volume is mounted",
-            args.dir.display()
-        ));
-    }
     // A node that does not answer may be the only one that stores records.
     let has_records = health.nodes.iter().any(|node| node.store.is_some()) || series.records_dir().is_dir();
     if has_records {

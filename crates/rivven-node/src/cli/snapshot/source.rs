@@ -3,11 +3,11 @@
 use std::{path::Path, time::Duration};
 
 use clap::Args;
-use rivven_cluster::lifecycle::{BackupKind, BackupNote, BackupRun};
+use rivven_cluster::lifecycle::{BackupKind, BackupNote, BackupRun, BackupVolume};
 
 use crate::{
     cli::{args::ChangeArgs, failure::Failure, runtime::block_on},
-    client::SnapshotStream,
+    client::{ReadLevel, SnapshotStream},
 };
 
 /// Timeout for the node's first answer. It is longer than the node's own timeout of 600 s for a snapshot. A slow
@@ -27,6 +27,34 @@ pub(crate) struct SourceArgs {
 }
 
 impl SourceArgs {
+    /// Fails if `dir` lies below an absent volume that earlier backups went to. A stale backup has no quorum to ask.
+    pub(super) fn check_volume(&self, dir: &Path) -> Result<(), Failure> {
+        if self.stale {
+            return Ok(());
+        }
+        let volume = BackupVolume::of(dir, None);
+        block_on(async {
+            let mut client = self.ask.client().await?;
+            let mut result = Ok(());
+            for (key, error) in volume.forbidden_keys() {
+                match client.get(&key, ReadLevel::Linearizable).await {
+                    Ok(None) => continue,
+                    Ok(Some(_)) => result = Err(Failure::runtime(error.code(), &error)),
+                    // The request for the backup is refused too, and names the right that it needs.
+                    Err(error) if error.code() == "key-not-granted" => {}
+                    Err(error) => result = Err(error.into()),
+                }
+                break;
+            }
+            if let Some((key, value)) = volume.entry().filter(|_| result.is_ok()) {
+                // The next run repeats a failure.
+                drop(client.put(&key, value.into()).await);
+            }
+            client.close().await;
+            result
+        })
+    }
+
     /// Tells the cluster of the backup at `place`, so that it knows its age. The backup is good without that, so a failure is
     /// ignored.
     pub(super) fn note(&self, place: &Path, run: &BackupRun) {

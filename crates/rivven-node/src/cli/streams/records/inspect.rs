@@ -73,7 +73,7 @@ pub(super) fn verify(path: &Path, origin: &OriginArgs, out: &mut Output) -> Resu
     });
     fail_with_any(
         damage?,
-        "If the cluster still has the records, move the damaged file away, save again, and delete the manifests of those backups",
+        "The next backups copy again what the cluster still has of these records",
     )?;
     let is_proven = selection.authorities.is_some();
     let origin = if is_proven { "; the origin is proven" } else { "" };

@@ -15,7 +15,7 @@ use super::{
     target::{Planner, Target, TargetArgs},
 };
 use crate::cli::{
-    args::origin::OriginArgs, failure::Failure, kv::connection::ConnectArgs, output::Output,
+    backup::proof::ProofArgs, failure::Failure, kv::connection::ConnectArgs, output::Output,
     streams::place::Place,
 };
 
@@ -53,7 +53,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long)]
     skip_existing: bool,
     #[command(flatten)]
-    pub(crate) origin: OriginArgs,
+    pub(crate) proof: ProofArgs,
     /// Verify the backup, and show what a restore would do. Changes nothing.
     #[arg(long)]
     pub(crate) plan: bool,
@@ -88,7 +88,7 @@ pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Resul
     selection.topics.clone_from(&args.topics);
     selection.backup = args.backup;
     selection.until_ms = args.until;
-    selection.authorities = args.origin.authorities()?;
+    selection.authorities = args.proof.or_callers(&args.connection)?.authorities()?;
     selection.skips_unfinished = caller == Caller::Backup && args.backup.is_none() && !args.accept_loss;
     let mut archive = open(&args.path, &selection).map_err(|error| match error {
         ArchiveError::Damaged { .. } if args.path.is_dir() => Failure::runtime(
@@ -200,7 +200,8 @@ fn verify(
     if !args.accept_loss {
         return fail_with_any(
             damage,
-            "Nothing was changed. --accept-loss restores all other records",
+            "Nothing was changed. --accept-loss restores all other records. With --unsigned, these include the beginning of a \
+             damaged file, whose origin cannot be proven",
         );
     }
     damage

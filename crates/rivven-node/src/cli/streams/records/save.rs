@@ -121,6 +121,11 @@ pub(crate) fn warn(saved: &Saved, dir: &Path, copied: &Progress) {
             shell_quoted(&dir.to_string_lossy())
         ));
     }
+    for error in &saved.damage {
+        remark(&format!(
+            "warning: this backup has copied records again, because a file of earlier ones is damaged: {error}"
+        ));
+    }
     if copied.lost_records() > 0 {
         remark(&format!(
             "warning: the cluster had lost {} of these records; the backup keeps only their offsets",
