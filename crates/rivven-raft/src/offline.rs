@@ -87,7 +87,7 @@ pub enum OfflineError {
         cause: rivven_transport_pki::identity::SignatureError,
     },
     /// The backup has no signature, so nobody knows who wrote it. Use a signed one, or accept the risk.
-    #[error("the backup {} has no signature, as earlier releases write them, or somebody removed it; use another copy, or restore it without `--ca` if you trust everybody who could write to it", path.display())]
+    #[error("the backup {} has no signature, as earlier releases write them, or somebody removed it; use another copy, or restore it with `--unsigned` if you trust everybody who could write to it", path.display())]
     BackupNotSigned {
         /// Path of the backup.
         path: PathBuf,

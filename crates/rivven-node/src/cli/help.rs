@@ -221,7 +221,7 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
     ("snapshot verify", &["snapshot verify monday.backup"]),
     (
         "snapshot restore",
-        &["snapshot restore monday.backup --config node1.yaml --tls-dir new-certs/node-1"],
+        &["snapshot restore monday.backup --ca certs --config node1.yaml --tls-dir new-certs/node-1"],
     ),
     ("store check", &["store check records"]),
     (

@@ -93,7 +93,10 @@ async fn measure(binary: &Path, megabytes: u32, partitions: u32, report: &mut Re
     drop(site);
 
     let site = Site::start(binary).await?;
-    let restore = run(site.command("records restore --timeout 60s").arg(&saved)).await?;
+    let restore = run(site
+        .command("records restore --unsigned --timeout 60s")
+        .arg(&saved))
+    .await?;
     add("restore", records, restore, &[("produce", produce)]);
     ensure!(
         site.digest(records)? == expected,

@@ -13,7 +13,7 @@ use super::{
     dump::{Lines, OWN_KEYS},
 };
 use crate::cli::{
-    backup::{directory::Directory, keys::user_keys},
+    backup::{directory::Directory, keys::user_keys, proof::ProofArgs},
     failure::Failure,
     output::{Output, counted},
     runtime::block_on,
@@ -38,6 +38,8 @@ pub(crate) struct ExportArgs {
     /// Id of the cluster, or its beginning, if the directory has backups of several.
     #[arg(long, value_name = "ID", requires = "backup")]
     cluster: Option<String>,
+    #[command(flatten)]
+    proof: ProofArgs,
     #[command(flatten)]
     connection: ConnectArgs,
 }
@@ -87,14 +89,19 @@ pub(super) fn run(args: &ExportArgs, out: &mut Output) -> Result<(), Failure> {
 }
 
 fn export_backup(path: &Path, args: &ExportArgs, out: &mut Output) -> Result<(), Failure> {
+    let origin = args.proof.or_callers(&args.connection)?;
     let (content, lacks) = match path.is_dir() {
         true => {
             let chosen = Directory::read(path, args.cluster.as_deref())?.choose_keys(args.until)?;
+            origin.verify(&chosen.saved.file)?;
             remark(&format!("exporting from {}", chosen.saved.file.display()));
             let lacks = chosen.lacks(Some(&args.prefix));
             (chosen.content, lacks)
         }
-        false => (offline::read_backup(path)?, Vec::new()),
+        false => {
+            origin.verify(path)?;
+            (offline::read_backup(path)?, Vec::new())
+        }
     };
     lacks.iter().for_each(|lack| remark(&format!("warning: {lack}")));
     let mut count = 0_u64;

@@ -111,7 +111,7 @@ fn without_backup(health: &HealthBody) -> Option<String> {
         };
         let name = printable(&first.name);
         lines.push(format!(
-            "no backup of topic {name}{more}; set `backup.records`, or run `rivven-node backup save DIR`"
+            "no backup of topic {name}{more}; wait for the scheduled one, or run `rivven-node backup save DIR`"
         ));
     }
     (!lines.is_empty()).then(|| lines.join("\n"))
