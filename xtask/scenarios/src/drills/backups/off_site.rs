@@ -22,6 +22,9 @@ const SECRET: &str = "confidential-order";
 const RECORDS: u64 = 40_000;
 const RACES: u64 = 3;
 
+/// Times in seconds after which a copy is killed. The new records of a round need more than a minute on its link.
+const KILLS_S: [u64; 3] = [1, 4, 15];
+
 /// Returns a summary.
 pub(super) fn run(mut site: Site, root: &Path, tools: &Path) -> Result<String> {
     let path = format!("{}:{}", tools.display(), std::env::var("PATH")?);
@@ -77,7 +80,7 @@ fn drill(site: &mut Site, root: &Path) -> Result<String> {
     let setup = block(root, "rclone config create")?;
     until("the bucket exists", || site.shell(&setup))?;
     site.configure(&format!(
-        "backup: {{ dir: {VOLUME}, records: true, keep: 3, copy_program: {script} }}"
+        "backup: {{ dir: {VOLUME}, keep: 3, copy_program: {script} }}"
     ))?;
     site.start()?;
     until("the topic is created", || {
@@ -126,16 +129,46 @@ fn drill(site: &mut Site, root: &Path) -> Result<String> {
         saved = count;
         restored.push(count);
     }
+    let kills = kill_copies(site, root, &script, &lines)?;
     Ok(format!(
-        "the site was lost {} times; copies made during a save gave {restored:?} records",
-        1 + RACES
+        "the site was lost {} times; copies made during a save gave {restored:?} records; {kills} copies were killed",
+        2 + RACES
     ))
+}
+
+/// Kills copies over a slow link at ever later moments, and loses the site after the last. Returns their number.
+fn kill_copies(site: &mut Site, root: &Path, script: &str, lines: &str) -> Result<usize> {
+    // One version is kept, so no earlier one can stand in.
+    let save = format!("backup save {VOLUME} --keep 1");
+    until("the job succeeds", || site.run(&save))?;
+    site.shell(&format!("{script} {VOLUME}"))?;
+    let copied = site.count("orders")?;
+    site.run_with("produce orders", lines)?;
+    site.run(&save)?;
+    for seconds in KILLS_S {
+        // 137 is the status of a killed command.
+        site.shell(&format!(
+            "RCLONE_BWLIMIT=200k timeout -s KILL {seconds} {script} {VOLUME} || status=$?; [ \"${{status:-0}}\" = 137 ]"
+        ))?;
+        site.shell(&format!("rm -rf fetched; {}", fetch(root, "fetched")?))?;
+        site.run("backup verify fetched --ca certs")
+            .with_context(|| format!("the copy was killed after {seconds} s"))?;
+    }
+    lose_and_restore(site, root)?;
+    let count = site.count("orders")?;
+    ensure!(count == copied, "{count} of {copied} copied records are back");
+    Ok(KILLS_S.len())
+}
+
+/// Commands of the guide that fetch the copy into `dir`.
+fn fetch(root: &Path, dir: &str) -> Result<String> {
+    Ok(block(root, "rclone copy")?.replace("/mnt/backups", dir))
 }
 
 fn lose_and_restore(site: &mut Site, root: &Path) -> Result<()> {
     site.lose_disks()?;
     site.shell(&format!("find {VOLUME} -mindepth 1 -delete"))?;
-    site.shell(&block(root, "rclone copy")?.replace("/mnt/backups", VOLUME))?;
+    site.shell(&fetch(root, VOLUME)?)?;
     site.restore(VOLUME)?;
     ensure!(site.run("kv get greeting")? == "hello", "the key is not back");
     Ok(())
