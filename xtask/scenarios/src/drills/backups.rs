@@ -42,9 +42,9 @@ pub(crate) struct Args {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Drill {
-    /// Weekly backups for a year, with outages, full and hung volumes, killed runs, mistakes and restores.
+    /// Weekly backups for a year, with outages, failing volumes, damage, wrong clocks, killed runs, mistakes and restores.
     Years,
-    /// Copy backups to an S3 server with the shipped script, lose the site, and restore. Needs micromamba.
+    /// Copy backups to an S3 server with the shipped script, kill some copies, lose the site, and restore. Needs micromamba.
     OffSite,
 }
 

@@ -1,7 +1,10 @@
 //! A year of weekly backups. The clock jumps from week to week; nodes, commands, files and the volume are real.
 //!
 //! After each week, the promise of `docs/operating/back-up.md` must hold: the last versions of the keys and of each topic are
-//! there, and a new one has come unless the operator was told. Restores follow the advice of the commands.
+//! there, and a new one has come unless the operator was told. Restores follow the advice of the commands. The year begins
+//! with a new founding, and the backup of the lost one must outlive it.
+
+mod files;
 
 use std::{collections::BTreeMap, process::Stdio, thread, time::Duration};
 
@@ -53,6 +56,14 @@ pub(super) enum Event {
     DeleteKeys,
     /// All disks are lost.
     Disaster,
+    /// The volume is not mounted for a week.
+    Unmount,
+    /// One byte changes in each file of records.
+    Rot,
+    /// Somebody saves once from a machine whose clock is ten days ahead.
+    WrongClock,
+    /// Somebody edits the newest backup of records, and repairs its checksum.
+    Forgery,
 }
 
 struct Year {
@@ -90,6 +101,7 @@ pub(super) fn run(site: Site, seed: u64, only: Option<Event>) -> Result<String> 
     }
     year.site
         .run(&format!("records verify {}", records_dir(&year.site)?))?;
+    year.check_first_founding()?;
     let writer = if year.has_schedule { "schedule" } else { "job" };
     Ok(format!(
         "{} weeks of a {writer}, {} versions, {happened:?}",
@@ -101,8 +113,8 @@ pub(super) fn run(site: Site, seed: u64, only: Option<Event>) -> Result<String> 
 impl Year {
     fn begin(mut site: Site, seed: u64) -> Result<Self> {
         let has_schedule = seed.is_multiple_of(2);
-        let schedule =
-            format!("backup: {{ dir: {VOLUME}, records: true, keep: {KEEP}, interval_minutes: 10000 }}");
+        let schedule = format!("backup: {{ dir: {VOLUME}, keep: {KEEP}, interval_minutes: 10000 }}");
+        Self::lose_first_founding(&mut site, has_schedule.then_some(schedule.as_str()))?;
         site.configure(if has_schedule { &schedule } else { "" })?;
         site.start()?;
         for (name, options) in TOPICS {
@@ -119,14 +131,7 @@ impl Year {
             records: BTreeMap::new(),
             is_scratch_down: false,
         };
-        // The schedule has made its first backup at the start, which must have ended before the first week.
-        if has_schedule {
-            until("the first backup", || {
-                year.site
-                    .run(&format!("records list {}", records_dir(&year.site)?))
-            })?;
-            year.versions.check(&year.site)?;
-        }
+        year.versions.check(&year.site)?;
         year.quiet_week()?;
         year.site.run("consume orders --group billing --exit")?;
         year.quiet_week()?;
@@ -147,6 +152,10 @@ impl Year {
             Event::Trim | Event::Recreate => self.lose_orders(event),
             Event::DeleteKeys => self.lose_keys(),
             Event::Disaster => self.disaster(),
+            Event::Unmount => self.unmount(),
+            Event::Rot => self.rot(),
+            Event::WrongClock => self.wrong_clock(),
+            Event::Forgery => self.forgery(),
         }
     }
 
