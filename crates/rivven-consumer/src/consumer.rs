@@ -25,7 +25,7 @@ pub struct Message {
 
 /// Member of a consumer group. It returns the records of its partitions, each partition in offset order.
 ///
-/// A returned record counts as processed at the next call of [`Self::next`], [`Self::commit`] or [`Self::close`].
+/// A returned record counts as processed at the next call of [`Self::next`] or [`Self::commit`].
 /// Dropping the consumer commits nothing more, so the next owner of its partitions
 /// repeats the records since the last commit.
 ///
@@ -34,7 +34,7 @@ pub struct Message {
 pub struct Consumer {
     inner: BatchConsumer,
     /// Handle for acknowledging the record that was returned last. The consumer uses it when the program next calls
-    /// `next`, `commit` or `close`.
+    /// `next` or `commit`.
     returned: Option<Ticket>,
 }
 
@@ -93,16 +93,21 @@ impl Consumer {
         self.inner.commit().await
     }
 
-    /// Commits, and [leaves](Self::leave) the group.
+    /// Commits the processed records, and [leaves](Self::leave) the group.
+    ///
+    /// The work on the last record may have been interrupted, so the next owner gets that record again. Call
+    /// [`Self::commit`] first if it is finished.
     ///
     /// # Errors
     /// As [`Self::commit`] and [`Self::leave`].
-    pub async fn close(mut self) -> Result<(), ConsumeError> {
-        self.mark_processed();
-        self.inner.close().await
+    pub async fn close(self) -> Result<(), ConsumeError> {
+        let closed = self.inner.close().await;
+        // If it were dropped before the commit, the record would count as failed.
+        drop(self.returned);
+        closed
     }
 
-    /// Leaves the group without a further commit, for example after a record that could not be processed.
+    /// Leaves the group without a further commit.
     ///
     /// The partitions move at once. If no coordinator answers within two seconds, they move when the session ends.
     ///

@@ -200,11 +200,11 @@ async fn a_partition_that_is_older_than_the_group_begins_at_the_start_although_o
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_next_consumer_continues_after_a_close_and_repeats_after_a_drop() {
+async fn the_next_consumer_gets_the_unfinished_record_after_a_close_and_after_a_drop() {
     let shop = Shop::start(1, 1).await;
     shop.produce(0..10).await;
     let mut first = shop.join("billing", |_| {}).await;
-    assert_eq!([next(&mut first).await, next(&mut first).await], [0, 1]);
+    assert_eq!(next_numbers(&mut first, 3).await, [0, 1, 2]);
     first.close().await.unwrap();
 
     let mut second = shop
@@ -223,7 +223,7 @@ async fn a_consumer_ends_without_an_error_while_no_coordinator_runs() {
     shop.produce(0..10).await;
     let mut closing = shop.join("billing", |_| {}).await;
     let leaving = shop.join("audit", |_| {}).await;
-    assert_eq!(next(&mut closing).await, 0);
+    assert_eq!(next_numbers(&mut closing, 2).await, [0, 1]);
     shop.coordinators.remove(0).stop().await;
     tokio::try_join!(closing.close(), leaving.leave()).unwrap();
     let group = Groups::from(&shop.client).group("billing").unwrap();
@@ -240,10 +240,10 @@ async fn records_that_were_deleted_unread_are_reported_or_skipped_as_the_policy_
     shop.produce(0..10).await;
     for group in ["earliest", "latest"] {
         let mut consumer = shop.join(group, |_| {}).await;
-        assert_eq!(next(&mut consumer).await, 0);
+        assert_eq!(next_numbers(&mut consumer, 2).await, [0, 1]);
         consumer.close().await.unwrap();
     }
-    let log = LogClient::from(&shop.client)
+    let log = LogClient::from(shop.rig.node(1))
         .partition("orders", 0)
         .await
         .unwrap();
