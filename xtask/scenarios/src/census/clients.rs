@@ -166,6 +166,7 @@ async fn produce(client: &Client, topic: &str) -> Result<()> {
 async fn consume(client: &Client, group: &str, topic: &str) -> Result<()> {
     let mut consumer = Consumer::join(client, group, [topic], ConsumerOptions::default()).await?;
     consumer.next().await?;
+    consumer.commit().await?;
     Ok(consumer.close().await?)
 }
 

@@ -398,13 +398,15 @@ async fn in_group(
             }
             message = consumer.next() => match message {
                 Ok(message) if printer.print(&message.topic, message.partition, &message.record) => {}
-                // The output is closed, so nobody has received the last record. Leave without committing it.
+                // The output is closed, so nobody may have received the last records. Leave without committing them.
                 Ok(_) if printer.out.is_lost() => return Ok(consumer.leave().await?),
                 ended => break ended.map(drop),
             },
         }
     };
-    Ok(consumed.and(consumer.close().await)?)
+    // The last record is printed, so it is processed.
+    let committed = consumer.commit().await;
+    Ok(consumed.and(committed).and(consumer.leave().await)?)
 }
 
 fn options(args: &ConsumeArgs) -> Result<ConsumerOptions, Failure> {

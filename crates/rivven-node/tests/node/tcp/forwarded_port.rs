@@ -128,6 +128,7 @@ async fn consume(client: &Client) {
         partitions.insert(message.partition);
     }
     assert_eq!(partitions, BTreeSet::from([0, 1, 2]));
+    consumer.commit().await.unwrap();
     consumer.close().await.unwrap();
 }
 
