@@ -79,7 +79,8 @@ pub enum KvCommand {
         /// Lifetime of the key with the new value.
         lifetime: Lifetime,
     },
-    /// Deletes the first keys of a range, at most [`MAX_DELETED_KEYS`](crate::MAX_DELETED_KEYS).
+    /// Deletes the first keys of a range, at most [`MAX_DELETED_KEYS`](crate::MAX_DELETED_KEYS). A cluster deletes only
+    /// its [deletable parts](KeyRange::deletable_parts).
     DeleteRange {
         /// Keys to delete.
         range: KeyRange,
@@ -194,7 +195,7 @@ pub enum KvOp {
         key: String,
     },
     /// Deletes the keys of a range. One command deletes at most [`MAX_DELETED_KEYS`](crate::MAX_DELETED_KEYS)
-    /// by ranges.
+    /// by ranges. A cluster deletes only the [deletable parts](KeyRange::deletable_parts) of a range.
     DeleteRange {
         /// Keys to delete.
         range: KeyRange,

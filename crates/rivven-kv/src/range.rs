@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// Prefix of the keys that a cluster uses itself, such as those of locks and consumer groups.
+const OWN_KEYS: &str = "rivven/";
+
 /// Range of keys with an inclusive start and an exclusive end, in the order of their UTF-8 bytes.
 ///
 /// ```
@@ -94,6 +97,29 @@ impl KeyRange {
         }
     }
 
+    /// Parts of the range that a cluster deletes, in order. They have the cluster's own keys, below `rivven/`, only if the
+    /// whole range lies there.
+    ///
+    /// ```
+    /// use rivven_kv::KeyRange;
+    ///
+    /// let parts = KeyRange::prefix("r").deletable_parts();
+    /// assert_eq!(parts, [KeyRange::from_to("r", "rivven/"), KeyRange::from_to("rivven0", "s")]);
+    /// ```
+    #[must_use]
+    pub fn deletable_parts(&self) -> Vec<Self> {
+        let own = Self::prefix(OWN_KEYS);
+        if self.is_within(&own) || self.is_before(OWN_KEYS) || own.is_before(&self.start) {
+            return vec![self.clone()];
+        }
+        let before = (self.start < own.start).then(|| Self::from_to(&self.start, OWN_KEYS));
+        let after = own.end.filter(|start| !self.is_before(start)).map(|start| Self {
+            start,
+            end: self.end.clone(),
+        });
+        before.into_iter().chain(after).collect()
+    }
+
     /// Whether the whole range lies before `key`.
     pub(super) fn is_before(&self, key: &str) -> bool {
         self.end.as_deref().is_some_and(|end| end <= key)
@@ -137,6 +163,19 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_deletion_has_the_own_keys_only_if_it_lies_among_them(
+            start in "(r|rivven|rivven/|rivven0)?[a/z]?",
+            end in proptest::option::of("(r|rivven|rivven/|rivven0)?[a/z]?"),
+            key in "(r|rivven|rivven/|rivven0)?[a/z]?",
+        ) {
+            let range = KeyRange { start, end };
+            let is_spared = key.starts_with(OWN_KEYS) && !range.is_within(&KeyRange::prefix(OWN_KEYS));
+            let parts = range.deletable_parts();
+            let count = parts.iter().filter(|part| part.contains(&key)).count();
+            prop_assert_eq!(count, usize::from(range.contains(&key) && !is_spared));
+        }
+
         #[test]
         fn ranges_hold_what_they_say(prefix in "\\PC{0,3}", key in "\\PC{0,5}", rest in "\\PC{0,2}") {
             let range = KeyRange::prefix(prefix.clone());

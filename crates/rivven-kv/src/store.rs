@@ -38,6 +38,7 @@ pub struct KvStore {
     pub(super) history: History,
     pub(super) leases: Leases,
     pub(super) owners: Owners,
+    pub(super) spares_own_keys: bool,
 }
 
 blocks!(KvStore, history, map, leases);
@@ -47,6 +48,12 @@ impl KvStore {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Sets whether the following commands delete only the [deletable parts](crate::KeyRange::deletable_parts) of a
+    /// range. Default: `false`. No snapshot has this choice, so make it before each command.
+    pub const fn spare_own_keys(&mut self, spares: bool) {
+        self.spares_own_keys = spares;
     }
 }
 

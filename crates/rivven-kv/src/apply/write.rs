@@ -169,7 +169,12 @@ impl<'a> Writer<'a> {
 
     /// Deletes the keys of a range. Returns their number, and whether keys are left.
     pub(super) fn delete_range(&mut self, range: &KeyRange) -> (u32, bool) {
-        let keys = self.store.range(range).map(|(key, _)| key.to_owned());
+        let parts = match self.store.spares_own_keys {
+            true => range.deletable_parts(),
+            false => vec![range.clone()],
+        };
+        let entries = parts.iter().flat_map(|part| self.store.range(part));
+        let keys = entries.map(|(key, _)| key.to_owned());
         let mut keys: Vec<String> = keys.take(self.deletable.saturating_add(1)).collect();
         let more = keys.len() > self.deletable;
         keys.truncate(self.deletable);
