@@ -16,12 +16,13 @@ use std::{
 };
 
 use rivven_kv::{
-    KvCommand, KvQuotas, KvResponse, KvStore, KvUse, MAX_TXN_OPS, Refusal, internal::check_txn_entries,
+    KeyRange, KvCommand, KvQuotas, KvResponse, KvStore, KvUse, MAX_TXN_OPS, Refusal,
+    internal::check_txn_entries,
 };
 use rivven_partition::{PartitionCommand, PartitionResponse, PartitionState, Quotas, ReplicaCommand};
 use rivven_raft_proto::{ApplyCtx, ClientLimits, RIVVEN_FEATURE, StateMachine};
 use rivven_transport::{
-    identity::{KeyGrants, Role},
+    identity::{DELETED_RECORDS, KeyGrants, Role},
     join::{TokenBook, TokenRefusal},
 };
 use rivven_types::internal::encoding;
@@ -40,6 +41,9 @@ use crate::{
 
 /// Level of the feature `rivven` that commands about API tokens need.
 const API_TOKENS_LEVEL: u32 = 4;
+
+/// Level of the feature `rivven` from which on the deletion of a range spares the cluster's own keys.
+const OWN_KEYS_LEVEL: u32 = 10;
 
 /// Maximum number of operations in one command.
 pub(crate) const MAX_OPS: usize = 128;
@@ -218,6 +222,7 @@ impl ClusterState {
     /// Applies a command to the keys, within the limit of transactions, the quotas of its client and the memory of the
     /// voters.
     fn apply_kv(&mut self, ctx: &ApplyCtx, client: Option<&str>, command: KvCommand) -> KvResponse {
+        self.kv.spare_own_keys(ctx.rivven_level >= OWN_KEYS_LEVEL);
         let quotas = kv_quotas(&self.quotas);
         let map = self.partitions.map();
         if let KvCommand::Txn(txn) = &command
@@ -322,7 +327,7 @@ impl StateMachine for ClusterState {
     /// Clients may change only the map. The rest is changed through a node, which checks the request.
     fn open_to(role: Role, command: &ClusterCommand) -> bool {
         command.ops.iter().all(|op| match op {
-            Op::Kv(command) => KvStore::open_to(role, command),
+            Op::Kv(command) => KvStore::open_to(role, command) && (role == Role::Operator || !trims(command)),
             Op::Partitions(_)
             | Op::Tokens(_)
             | Op::Certificates(_)
@@ -462,6 +467,15 @@ impl StateMachine for ClusterState {
         self.replace(snapshot);
         self.publish();
     }
+}
+
+/// Whether a command changes the keys that say which records are deleted. Only a partition's leader does that for a
+/// client, after it has checked the client's grant.
+fn trims(command: &KvCommand) -> bool {
+    let marks = KeyRange::prefix(DELETED_RECORDS);
+    let uses = command.key_uses().unwrap_or_default();
+    uses.iter()
+        .any(|used| used.is_write && used.keys.is_within(&marks))
 }
 
 /// Quotas of the key-value store that the settings of the cluster contain.

@@ -69,9 +69,10 @@ pub(crate) use validity::validity;
 pub use watch::{IdentityWatch, RELOAD_INTERVAL};
 
 pub use rivven_transport_rpc::identity::{
-    Access, AccessError, AccessRole, CLOCK_TOLERANCE_S, CertificateRecord, Holder, KeyGrant, KeyGrantError,
-    KeyGrants, KeyHash, Label, MAX_KEY_GRANTS, MAX_LABEL, ParseAccessRoleError, ParseNameError,
-    PresentedCertificate, Principal, Revocations, RevokedBy, Rights, Role, Roles, Subject, date_text,
+    Access, AccessError, AccessRole, CLOCK_TOLERANCE_S, CertificateRecord, DELETED_RECORDS, Holder, KeyGrant,
+    KeyGrantError, KeyGrants, KeyHash, Label, MAX_KEY_GRANTS, MAX_LABEL, ParseAccessRoleError,
+    ParseNameError, PresentedCertificate, Principal, Revocations, RevokedBy, Rights, Role, Roles, Subject,
+    date_text,
 };
 
 /// Verified certificate and key of a node, with the authorities it trusts. Cheap to clone.

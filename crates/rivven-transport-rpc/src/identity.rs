@@ -7,7 +7,7 @@ mod revocation;
 mod rights;
 mod subject;
 
-pub use access::{Access, AccessError, AccessRole, ParseAccessRoleError};
+pub use access::{Access, AccessError, AccessRole, DELETED_RECORDS, ParseAccessRoleError};
 
 pub use key_grants::{KeyGrant, KeyGrantError, KeyGrants, MAX_KEY_GRANTS};
 

@@ -454,3 +454,36 @@ fn programs_outside_change_and_read_keys_and_nothing_else() {
         "role-not-allowed"
     );
 }
+
+#[test]
+fn from_level_10_on_a_deleted_range_has_the_own_keys_only_if_it_lies_among_them() {
+    const KEYS: [&str; 3] = ["r1", "rivven/locks/a@1", "rz"];
+    let left = |level, command: KvCommand| {
+        let mut state = state();
+        apply(&mut state, 1, KEYS.map(put).into());
+        let ctx = ApplyCtx::new(2, 1).at_level(level);
+        state.apply_for(&ctx, "client/a", Op::Kv(command).into());
+        KEYS.map(|key| state.kv.get(key).is_some())
+    };
+    let alone = |range| KvCommand::DeleteRange { range };
+    let in_txn = |range| KvCommand::Txn(rivven_kv::KvTxn::new().then(rivven_kv::KvOp::DeleteRange { range }));
+    for delete in [alone, in_txn] {
+        assert_eq!(left(9, delete(KeyRange::prefix("r"))), [false; 3]);
+        for (range, expected) in [
+            (KeyRange::prefix("r"), [false, true, false]),
+            (KeyRange::all(), [false, true, false]),
+            (KeyRange::prefix("rivven"), [true; 3]),
+            (KeyRange::starting_at("rivven/"), [true, true, false]),
+            (KeyRange::prefix("rivven/locks/"), [true, false, true]),
+        ] {
+            assert_eq!(left(10, delete(range.clone())), expected, "{range:?}");
+        }
+    }
+}
+
+#[test]
+fn a_client_cannot_trim_a_topic_by_writing_a_key() {
+    let mark = ClusterCommand::from(put("rivven/deleted-records/orders/0/0"));
+    assert!(!ClusterState::open_to(Role::Client, &mark));
+    assert!(ClusterState::open_to(Role::Operator, &mark));
+}

@@ -120,7 +120,7 @@ async fn a_node_goes_on_starts_and_frees_space_although_another_program_takes_ev
     };
     let volume = &volumes[0];
     volume.fill();
-    shell.app("topic trim logs -p 0 --before -70", b"");
+    shell.trim("logs -p 0 --before -70");
     frees(volume, 5).await;
     assert_eq!(shell.app("consume logs -p 0 -e", b"").lines().count(), 70);
 

@@ -17,7 +17,7 @@ use crate::support::{LIMIT, fails, options, prints, program, until};
 pub(crate) struct Shell(pub(crate) Harness);
 
 impl Shell {
-    /// Starts nodes with records, the topic `orders` of two partitions, and the clients `app` and `eyes`.
+    /// Starts nodes with records, the topic `orders` of two partitions, and the clients `app`, `eyes` and `janitor`.
     pub(crate) async fn start(nodes: u64) -> Self {
         Self::start_prepared(Self::prepare(nodes)).await
     }
@@ -48,6 +48,9 @@ impl Shell {
         };
         until("the level is finalised", created).await;
         prints(&mut shell.command("cert issue --ca tls --client app"));
+        prints(&mut shell.command(
+            "cert issue --ca tls --client janitor --read rivven/topics/ --write rivven/deleted-records/",
+        ));
         prints(&mut shell.command("cert issue --ca tls --client eyes --read rivven/topics/orders/"));
         shell
     }
@@ -82,6 +85,11 @@ impl Shell {
 
     pub(crate) fn app(&self, words: &str, input: &[u8]) -> String {
         prints(&mut self.client("app", words, input))
+    }
+
+    /// Runs `topic trim` with these arguments, as a client that may.
+    pub(crate) fn trim(&self, words: &str) -> String {
+        prints(&mut self.client("janitor", &format!("topic trim {words}"), b""))
     }
 
     /// Status and body of the answer to `request`, which is a method and a path.
@@ -128,14 +136,18 @@ async fn records_pass_through_pipes_and_groups_are_watched_and_reset() {
     shell.0.wait_ready(&[1], LIMIT).await.unwrap();
 
     let trim = "topic trim orders -p 0 --before -1";
-    fails(&mut shell.client("eyes", trim, b""), 1, "topic-not-granted");
+    for client in ["eyes", "app"] {
+        fails(&mut shell.client(client, trim, b""), 1, "topic-not-granted");
+    }
+    let mark = "kv put rivven/deleted-records/orders/0/0 2@1";
+    fails(&mut shell.client("app", mark, b""), 1, "role-not-allowed");
     assert!(
         shell
             .app(&format!("{trim} --plan"), b"")
             .ends_with("nothing was changed\n")
     );
     assert_eq!(shell.app("consume orders -p 0 -e", b""), "pizza\npasta\nno key\n");
-    shell.app(trim, b"");
+    shell.trim("orders -p 0 --before -1");
     assert_eq!(shell.app("consume orders -p 0 -e", b""), "no key\n");
     shell.0.stop_all().await.unwrap();
 }
@@ -322,7 +334,7 @@ fn deleted_records_count_as_lag(shell: &Shell) {
     prints(&mut shell.admin("topic create short --partitions 1 --replication-factor 1"));
     shell.app("produce short", b"pizza\npasta\n");
     prints(&mut shell.admin("group reset late --topic short --to earliest"));
-    shell.app("topic trim short --before latest", b"");
+    shell.trim("short --before latest");
     let described = prints(&mut shell.admin("group describe late"));
     assert!(
         described.contains("lag 2\n") && described.contains("outside its partition"),

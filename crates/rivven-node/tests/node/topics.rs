@@ -31,7 +31,7 @@ fn json_of(shell: &Shell, words: &str) -> Value {
 }
 
 fn described(shell: &Shell) {
-    shell.app("topic trim orders -p 1 --before 1", b"");
+    shell.trim("orders -p 1 --before 1");
     prints(&mut shell.admin("group reset fast --topic orders --to latest"));
     prints(&mut shell.admin("group reset slow --topic orders --to earliest"));
     let mut topic = json_of(shell, "topic describe orders");

@@ -9,6 +9,9 @@ use super::{
     key_grants::{ROLE_PREFIX, own_uris},
 };
 
+/// Prefix of the keys that say up to where the records of a partition are deleted.
+pub const DELETED_RECORDS: &str = "rivven/deleted-records/";
+
 /// The text names no role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a role; use client, viewer, manager or admin")]
@@ -113,12 +116,17 @@ impl Access {
     }
 
     /// Whether the holder may read all keys that begin with `prefix`, or change them too if `is_write`.
+    ///
+    /// Only an admin, or a grant that begins with `rivven/`, may change the keys below [`DELETED_RECORDS`].
     #[must_use]
     pub fn allows_keys(&self, prefix: &str, is_write: bool) -> bool {
-        let Some(keys) = self.keys.as_ref().filter(|_| self.role != AccessRole::Admin) else {
-            return true;
+        let is_admin = self.role == AccessRole::Admin;
+        let trims = is_write && prefix.starts_with(DELETED_RECORDS);
+        let Some(keys) = self.keys.as_ref().filter(|_| !is_admin) else {
+            return is_admin || !trims;
         };
-        let mut grants = keys.list().iter();
+        let grants = keys.list().iter();
+        let mut grants = grants.filter(|grant| !trims || grant.prefix.starts_with("rivven/"));
         grants.any(|grant| (grant.may_write || !is_write) && prefix.starts_with(&*grant.prefix))
     }
 
@@ -212,6 +220,20 @@ mod tests {
             prefix: prefix.into(),
             may_write,
         }
+    }
+
+    #[test]
+    fn trimming_needs_an_admin_or_a_grant_that_names_it() {
+        let trims = |role, prefixes: &[&str]| {
+            let grants = prefixes.iter().map(|prefix| grant(prefix, true)).collect();
+            let access = Access::new(role, grants).unwrap();
+            access.allows_keys("rivven/deleted-records/orders/", true)
+        };
+        for prefixes in [&[][..], &[""], &["r"], &["rivven/deleted-records/other/"]] {
+            assert!(!trims(AccessRole::Client, prefixes), "{prefixes:?}");
+        }
+        assert!(trims(AccessRole::Client, &["", "rivven/deleted-records/"]));
+        assert!(trims(AccessRole::Admin, &[]));
     }
 
     #[test]

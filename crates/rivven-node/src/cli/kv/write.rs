@@ -141,20 +141,30 @@ fn delete_prefix(
     out: &mut Output,
 ) -> Result<(), Failure> {
     connection.announce();
-    let range = KeyRange::prefix(prefix);
+    // Below feature level 10, the cluster would delete its own keys too.
+    let parts = KeyRange::prefix(prefix).deletable_parts();
     // Counting fetches the values, and only a user who has not confirmed yet sees the count.
     let counted = if confirm == Some(prefix) { 1 } else { MAX_COUNTED };
     let found = block_on(with_kv(connection, async |kv| {
-        Ok(kv.range(&range, None, counted, Consistency::Linearizable).await?)
+        let mut pages = Vec::new();
+        for part in &parts {
+            pages.push(kv.range(part, None, counted, Consistency::Linearizable).await?);
+        }
+        Ok(pages)
     }))?;
-    let Some((first, _)) = found.entries.first() else {
+    let entries = || found.iter().flat_map(|page| &page.entries);
+    let Some((first, _)) = entries().next() else {
         let message = format!("no key begins with {prefix}; `rivven-node kv list` shows which there are");
         return Err(Failure::runtime("key-not-found", message));
     };
-    let at_least = if found.more { "at least " } else { "" };
+    let at_least = if found.iter().any(|page| page.more) {
+        "at least "
+    } else {
+        ""
+    };
     let count = format!(
         "{at_least}{} keys begin with {prefix}, such as {}",
-        found.entries.len(),
+        entries().count(),
         printable(first)
     );
     let question = format!("{count}\nType the prefix to delete them: ");
@@ -169,16 +179,18 @@ fn delete_prefix(
         let mut deleted = 0_u64;
         let mut more = true;
         while more {
-            let delete = KvOp::DeleteRange { range: range.clone() };
-            let done = kv.txn(KvTxn::new().then(delete)).await?;
+            let deletes = parts.iter().cloned().map(|range| KvOp::DeleteRange { range });
+            let done = kv.txn(deletes.fold(KvTxn::new(), KvTxn::then)).await?;
             more = false;
-            if let Some(KvOpResult::Deleted {
-                deleted: now,
-                more: rest,
-            }) = done.results.first()
-            {
-                deleted += u64::from(*now);
-                more = *rest;
+            for result in done.results {
+                if let KvOpResult::Deleted {
+                    deleted: now,
+                    more: rest,
+                } = result
+                {
+                    deleted += u64::from(now);
+                    more |= rest;
+                }
             }
         }
         Ok(deleted)

@@ -8,8 +8,9 @@ use rivven_log::{LogClient, LogError, PartitionLog};
 use super::place::{AT_ONCE, Place};
 use crate::cli::{
     failure::Failure,
-    kv::connection::{ConnectArgs, connect},
+    kv::connection::{ConnectArgs, connect_with},
     output::{Output, joined, table},
+    run::dev,
     runtime::block_on,
 };
 
@@ -46,7 +47,10 @@ struct Untrimmed {
 
 pub(crate) fn run(args: &TrimArgs, out: &mut Output) -> Result<(), Failure> {
     let results = block_on(async {
-        let client = connect(&args.connection).await?;
+        let server = args.connection.server();
+        let dev_dirs = [dev::admin_dir, dev::client_dir];
+        let config = server.config_or_dev(&dev_dirs, args.connection.timeout).await?;
+        let client = connect_with(config, &args.connection).await?;
         args.connection.announce();
         let trimmed = Box::pin(trim(
             &LogClient::from(&client).with_timeout(args.connection.timeout),
