@@ -25,6 +25,8 @@ pub(crate) enum Condition {
     Resigned,
     /// Acknowledged position of data that the replica had before a crash, and lacks. Holds as long as `Stored`.
     Lacks(Position),
+    /// The failure has left the data intact, so the replica can be eligible. Holds at most as long as `Failed`.
+    Suspended,
 }
 
 /// Index of a node in the node table; never reused for another node.

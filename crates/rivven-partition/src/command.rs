@@ -121,6 +121,9 @@ pub enum PartitionCommand {
         /// Value of each key; `None` removes the setting.
         changes: BTreeMap<String, Option<String>>,
     },
+    /// Makes a majority of its replicas the default of a partition's `min-in-sync-replicas`. Proposed by the controller
+    /// once its [level](Self::level) is finalised.
+    RequireMajorities,
 }
 
 impl PartitionCommand {
@@ -128,6 +131,7 @@ impl PartitionCommand {
     #[must_use]
     pub const fn level(&self) -> u32 {
         match self {
+            Self::RequireMajorities => rivven_settings::MAJORITY_LEVEL,
             Self::ConfigureQuotas { .. } => 4,
             Self::SetLeaderLease { .. } | Self::KeepsMinimum(_) => 2,
             Self::RegisterNode(_)

@@ -41,6 +41,7 @@ pub struct PartitionMap {
     pub(crate) rebalance: Option<Arc<Rebalance>>,
     pub(crate) unclean: Arc<Vec<UncleanElection>>,
     pub(crate) level2: Option<Arc<Level2>>,
+    pub(crate) requires_majorities: bool,
     pub(crate) history: History,
     pub(crate) leader_history: LeaderHistory,
 }
@@ -59,6 +60,7 @@ impl Default for PartitionMap {
             rebalance: None,
             unclean: Arc::default(),
             level2: None,
+            requires_majorities: false,
             history: History::new(0),
             leader_history: LeaderHistory::new(0),
         }
@@ -79,6 +81,7 @@ impl PartialEq for PartitionMap {
             && self.rebalance == other.rebalance
             && self.unclean == other.unclean
             && self.level2 == other.level2
+            && self.requires_majorities == other.requires_majorities
     }
 }
 
@@ -200,8 +203,23 @@ impl PartitionMap {
 
     /// Effective settings of the cluster, including defaults.
     #[must_use]
-    pub const fn effective(&self) -> Effective<'_> {
-        Effective::new(None, &self.settings)
+    pub fn effective(&self) -> Effective<'_> {
+        self.effective_for(None, 1)
+    }
+
+    fn effective_for<'a>(&'a self, topic: Option<&'a Settings>, replicas: usize) -> Effective<'a> {
+        let effective = Effective::new(topic, &self.settings);
+        match self.requires_majorities {
+            true => effective.with_majority_of(replicas),
+            false => effective,
+        }
+    }
+
+    /// Whether `min-in-sync-replicas` is a majority by default. `false` until level 10 of the feature `rivven` is
+    /// finalised and the controller has recorded that.
+    #[must_use]
+    pub const fn requires_majorities(&self) -> bool {
+        self.requires_majorities
     }
 
     /// Recorded lease of partition leaders. `None` until level 2 of the feature `rivven` is finalised and the
@@ -340,8 +358,37 @@ impl<'a> TopicRef<'a> {
 
     /// Effective settings of the topic, including cluster settings and defaults.
     #[must_use]
-    pub const fn effective(self) -> Effective<'a> {
-        Effective::new(Some(&self.topic.settings), &self.map.settings)
+    pub fn effective(self) -> Effective<'a> {
+        let replicas = self.topic.replication_factor.into();
+        self.map.effective_for(Some(&self.topic.settings), replicas)
+    }
+
+    /// Number of in-sync replicas that a partition of this topic needs to acknowledge a write.
+    ///
+    /// A majority is one of the replicas that the partition has, without those that are being added. So a higher
+    /// replication factor takes effect once the new replicas are in sync, and no write waits for their copy.
+    #[must_use]
+    pub fn min_in_sync(self, partition: Partition<'_>) -> usize {
+        self.min_in_sync_among(partition.replicas().len() - partition.adding().count())
+    }
+
+    /// [`Self::min_in_sync`] of a partition with this many replicas.
+    pub(crate) fn min_in_sync_among(self, replicas: usize) -> usize {
+        let replicas = replicas.min(self.topic.replication_factor.into());
+        let effective = self.map.effective_for(Some(&self.topic.settings), replicas);
+        effective.min_in_sync()
+    }
+
+    /// Notice for the creator of a topic whose majority is all of its replicas; `None` for other topics.
+    #[must_use]
+    pub fn pause_notice(self) -> Option<String> {
+        let name = &self.topic.name;
+        (self.topic.replication_factor == 2 && self.effective().needs_majority()).then(|| {
+            format!(
+                "topic {name} has two replicas and needs both for each write, so its writes pause while one of their \
+                 nodes restarts; give it three replicas to avoid that"
+            )
+        })
     }
 }
 

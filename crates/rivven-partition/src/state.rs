@@ -229,6 +229,7 @@ impl PartitionState {
                 Ok(self.set_leader_lease(generation, minimum_ms, settled))
             }
             PartitionCommand::KeepsMinimum(start) => self.set_keeps_minimum(start),
+            PartitionCommand::RequireMajorities => Ok(self.require_majorities()),
         }
     }
 

@@ -50,6 +50,8 @@ pub const LEVEL_4_KEYS: [Key; 8] = rows(KEYS.len() + LEVEL_2_KEYS.len());
 pub const IN_SYNC: &str = "in-sync";
 /// Name of the setting for the least number of in-sync replicas.
 pub const MIN_IN_SYNC: &str = "min-in-sync-replicas";
+/// Value of [`MIN_IN_SYNC`] that stands for more than half of a partition's replicas.
+pub(super) const MAJORITY: &str = "majority";
 pub(super) const ZONES: &str = "zones";
 pub(super) const REBUILD: &str = "rebuild";
 pub(super) const REBUILD_HOLD: &str = "rebuild-hold-ms";
@@ -82,7 +84,7 @@ const MAX_BYTES: u64 = 1_000_000_000_000;
 
 /// All settings. Append a new setting at the end, and give it a feature level that is not released yet.
 ///
-/// Never change a row that has been released. The response that refuses a setting contains the text of [`Key::values`].
+/// Never change the valid values of a row that has been released. The response that refuses a setting contains the text of [`Key::values`].
 /// Replicas compare their responses, so all releases must produce the same text.
 const TABLE: &[Key] = &[
     Key {
@@ -98,7 +100,7 @@ const TABLE: &[Key] = &[
         level: 0,
         scope: Scope::Topic,
         values: "1 to 15: moves never leave a partition with fewer in-sync replicas",
-        default: "1",
+        default: MAJORITY,
         check: |text| within(text, 1, MAX_REPLICATION_FACTOR.into()),
     },
     Key {

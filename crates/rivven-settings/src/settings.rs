@@ -10,8 +10,8 @@ use crate::{
     MAX_SETTING_VALUE_LEN, MOVES_IN_FLIGHT, MOVES_IN_FLIGHT_PER_NODE, REBUILD_HOLD_MS,
     keys::{
         CLIENT_APPENDS, COPY_RATE, GROUP_RETENTION, IMBALANCE, IN_FLIGHT, IN_FLIGHT_PER_NODE, IN_SYNC, Key,
-        LEADER_LEASE, MIN_IN_SYNC, REBUILD, REBUILD_HOLD, RETENTION_SIZE, RETENTION_TIME, RETURN_HOLD,
-        STATE_SIZE, Scope, ZONES,
+        LEADER_LEASE, MAJORITY, MIN_IN_SYNC, REBUILD, REBUILD_HOLD, RETENTION_SIZE, RETENTION_TIME,
+        RETURN_HOLD, STATE_SIZE, Scope, ZONES,
     },
     units,
 };
@@ -61,6 +61,9 @@ const SHARDS: (&str, &str) = ("shards", "true");
 
 /// Level of the feature `rivven` from which on [`SHARDS`] is known.
 const SHARDS_LEVEL: u32 = 9;
+
+/// Level of the feature `rivven` from which on `min-in-sync-replicas` can be `majority`, which is its default.
+pub const MAJORITY_LEVEL: u32 = 10;
 
 /// Prefix of application-defined keys.
 const OWN: &str = "x-";
@@ -264,6 +267,9 @@ fn check(scope: Scope, key: &str, value: &str, known: Known) -> Result<(), Setti
     if (key, value) == SHARDS && scope == Scope::Topic && known.finalized >= SHARDS_LEVEL {
         return Ok(());
     }
+    if (key, value) == (MIN_IN_SYNC, MAJORITY) && known.finalized >= MAJORITY_LEVEL {
+        return Ok(());
+    }
     let row = Key::up_to(u32::MAX).find(|row| row.name == key && row.scope >= scope && known.has(row));
     let row = row.ok_or_else(|| SettingError::UnknownKey {
         key: key.chars().take(MAX_SETTING_KEY_LEN).collect(),
@@ -282,20 +288,37 @@ fn check(scope: Scope, key: &str, value: &str, known: Known) -> Result<(), Setti
 pub struct Effective<'a> {
     topic: Option<&'a Settings>,
     cluster: &'a Settings,
+    /// Number of replicas of which a majority must be in sync; `None` if one replica counts as the majority.
+    replicas: Option<usize>,
 }
 
 impl<'a> Effective<'a> {
     /// Settings of a `topic` in a `cluster`, or of the cluster itself.
     #[must_use]
     pub const fn new(topic: Option<&'a Settings>, cluster: &'a Settings) -> Self {
-        Self { topic, cluster }
+        Self {
+            topic,
+            cluster,
+            replicas: None,
+        }
+    }
+
+    /// The same settings for a partition with this many `replicas`, in a cluster that requires majorities. They have an
+    /// effect only if replicas hold data.
+    #[must_use]
+    pub fn with_majority_of(self, replicas: usize) -> Self {
+        let replicas = (self.in_sync() == InSyncRule::Reported).then_some(replicas);
+        Self { replicas, ..self }
     }
 
     /// Effective value of a key; `None` for an unknown key that is not set.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&'a str> {
         let own = self.topic.and_then(|topic| topic.get(key));
-        let default = || Some(Key::up_to(u32::MAX).find(|row| row.name == key)?.default);
+        let default = || match Key::up_to(u32::MAX).find(|row| row.name == key)?.default {
+            MAJORITY if self.replicas.is_none() => Some("1"),
+            default => Some(default),
+        };
         own.or_else(|| self.cluster.get(key)).or_else(default)
     }
 
@@ -304,11 +327,18 @@ impl<'a> Effective<'a> {
         own.or_else(|| self.cluster.number(key))
     }
 
-    /// Minimum number of in-sync replicas that a move must keep, or all replicas if the topic has fewer.
+    /// Minimum number of in-sync replicas with which a write is acknowledged. A move keeps as many in sync, or all
+    /// replicas if the topic has fewer.
     #[must_use]
     pub fn min_in_sync(&self) -> usize {
-        let number = self.number(MIN_IN_SYNC).and_then(|number| number.try_into().ok());
-        number.unwrap_or(1)
+        let number = self.get(MIN_IN_SYNC).and_then(|text| text.parse().ok());
+        number.unwrap_or_else(|| self.replicas.map_or(1, |replicas| replicas / 2 + 1))
+    }
+
+    /// Whether [`Self::min_in_sync`] follows the number of replicas.
+    #[must_use]
+    pub fn needs_majority(&self) -> bool {
+        self.replicas.is_some() && self.get(MIN_IN_SYNC) == Some(MAJORITY)
     }
 
     /// Source of the in-sync replicas. Nodes with a data plane set this when they start.

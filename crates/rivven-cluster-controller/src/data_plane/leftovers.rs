@@ -78,7 +78,7 @@ fn is_surplus(map: &PartitionMap, (topic, number): (TopicId, u32), node: NodeId)
         return true;
     };
     topic.partition(number).is_some_and(|partition| {
-        let needed = topic.effective().min_in_sync().min(partition.replicas().len());
+        let needed = topic.min_in_sync(partition).min(partition.replicas().len());
         partition.replicas().all(|replica| replica != node)
             && partition.leader().is_some()
             && partition.in_sync().count() >= needed

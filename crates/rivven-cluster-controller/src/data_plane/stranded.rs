@@ -56,8 +56,8 @@ impl Stranded {
 /// Whether a partition has too few replicas in sync, while those on the nodes in `cut` are enough, and one of them may
 /// lead.
 fn is_stranded(map: &PartitionMap, (topic, number): PartitionKey, cut: &BTreeSet<NodeId>) -> Option<bool> {
-    let minimum = map.topic_of(topic)?.effective().min_in_sync();
     let partition = map.partition_of(topic, number)?;
+    let minimum = map.topic_of(topic)?.min_in_sync(partition);
     Some(
         partition.in_sync().count() < minimum
             && partition.replicas().filter(|node| cut.contains(node)).count() >= minimum

@@ -101,6 +101,12 @@ impl Watchdog {
         if !failed.is_intact
             && let Err(outcome) = self.call(&replica, Call::Repair(failure), superseded).await
         {
+            // A leader can fill the replica again, so the next repair may discard the data.
+            let map = self.assignments.map();
+            let leader = map.partition_of(key.0, key.1).and_then(Partition::leader);
+            if outcome == Outcome::Failed && leader.is_some() {
+                conditions.send_modify(|conditions| conditions.give_up_data(key, failed.serial));
+            }
             return outcome;
         }
         let serial = failed.serial;
@@ -241,7 +247,9 @@ impl Watchdog {
     fn is_dispensable(&self, (topic, number): PartitionKey) -> bool {
         let me = self.assignments.me.node;
         let is_out = |partition: Partition<'_>| {
-            partition.failed().any(|node| node == me) && !partition.is_last_copy(me)
+            partition.failed().any(|node| node == me)
+                && !partition.is_last_copy(me)
+                && partition.suspended().all(|node| node != me)
         };
         self.assignments
             .map()

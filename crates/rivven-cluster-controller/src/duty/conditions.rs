@@ -43,6 +43,8 @@ pub(crate) struct Failed {
     pub(crate) serial: u64,
     /// Whether the data needs no repair, because the leader has only stepped aside.
     pub(crate) is_intact: bool,
+    /// Whether the replica still has all data that it had, so that it can stay eligible.
+    keeps_data: bool,
     repaired: bool,
     /// Whether the map has shown the failure since it was last proposed. Until then a proposal may be under way.
     recorded: bool,
@@ -71,12 +73,13 @@ impl Conditions {
             reason: printable.take(MAX_REASON_CHARS).collect(),
             serial: self.serial,
             is_intact: false,
+            keeps_data: matches!(cause, FailureCause::Hang | FailureCause::Suspended)
+                && self.failed.get(&key).is_none_or(|known| known.keeps_data),
             repaired: false,
             recorded: false,
         };
         // A panic or hang that follows does not hide what the program has reported.
-        let reported =
-            |known: &Failed| known.cause == FailureCause::Reported && !known.repaired && !known.is_intact;
+        let reported = |known: &Failed| known.cause == FailureCause::Reported && !known.repaired;
         if let Some(known) = self.failed.remove(&key).filter(reported) {
             (failed.cause, failed.reason) = (known.cause, known.reason);
         }
@@ -90,10 +93,17 @@ impl Conditions {
     /// Fails an intact replica for a moment, so that an eligible one takes over.
     pub(crate) fn step_aside(&mut self, key: PartitionKey, reason: &str) {
         if !self.failed.contains_key(&key) {
-            self.fail(key, FailureCause::Reported, reason);
+            self.fail(key, FailureCause::Suspended, reason);
             self.failed
                 .entry(key)
                 .and_modify(|failed| failed.is_intact = true);
+        }
+    }
+
+    /// Notes that the failure with number `serial` could not be repaired with the data kept.
+    pub(crate) fn give_up_data(&mut self, key: PartitionKey, serial: u64) {
+        if let Some(failed) = self.failed.get_mut(&key).filter(|failed| failed.serial == serial) {
+            failed.keeps_data = false;
         }
     }
 
@@ -139,6 +149,7 @@ impl Conditions {
         at_ms: u64,
     ) -> (Vec<ReplicaCommand>, bool) {
         let mut fail = Vec::new();
+        let mut suspend = Vec::new();
         let mut repaired = Vec::new();
         let mut over = Vec::new();
         for (&(topic, number), failed) in &mut self.failed {
@@ -149,14 +160,20 @@ impl Conditions {
                 continue;
             };
             let named = (topic, number, partition.leader_epoch());
-            if partition.failed().any(|node| node == start.node) {
+            if !failed.keeps_data && partition.suspended().any(|node| node == start.node) {
+                fail.push(named);
+            } else if partition.failed().any(|node| node == start.node) {
                 failed.recorded = true;
                 repaired.extend(failed.repaired.then_some(named));
             } else if failed.repaired && (failed.recorded || !can_record) {
                 over.push((topic, number));
             } else if can_record {
                 failed.recorded = false;
-                fail.push(named);
+                // Both the command and the majorities begin with the same feature level.
+                match failed.keeps_data && map.requires_majorities() {
+                    true => suspend.push(named),
+                    false => fail.push(named),
+                }
             }
         }
         over.iter().for_each(|key| self.end_failure(*key));
@@ -172,6 +189,11 @@ impl Conditions {
                 at_ms,
                 replicas,
             })
+            .chain(batches(&suspend).map(|replicas| ReplicaCommand::Suspend {
+                start,
+                at_ms,
+                replicas,
+            }))
             .chain(batches(&resigned).map(|replicas| ReplicaCommand::Resign { start, replicas }))
             .chain(batches(&repaired).map(|replicas| ReplicaCommand::Repaired { start, replicas }));
         (commands.collect(), !over.is_empty())

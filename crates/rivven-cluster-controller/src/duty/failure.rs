@@ -12,8 +12,9 @@ pub struct Failure {
     pub cause: FailureCause,
     /// Description of the failure, as `status` shows it.
     pub reason: String,
-    /// Whether the partition may depend on this data: no other replica is in sync, or the failure is not recorded yet.
-    /// Do not discard the data then: once repaired, this replica may lead with whatever it has.
+    /// Whether the partition may depend on this data: no other replica is in sync, too few are and this one has all
+    /// acknowledged data, or the failure is not recorded yet. Do not discard the data then: once repaired, this replica
+    /// may lead with whatever it has.
     pub is_last_copy: bool,
 }
 
@@ -27,4 +28,6 @@ pub enum FailureCause {
     Panic,
     /// A method of the data plane was cancelled after `DataPlane::duty_timeout`.
     Hang,
+    /// The program called `WeakCluster::suspend_replica`.
+    Suspended,
 }

@@ -44,12 +44,13 @@ impl Lead {
 pub fn fail_replica<R: Into<(TopicId, u32)>>(
     duties: Option<&DutySource>,
     replica: R,
+    cause: FailureCause,
     reason: &str,
 ) -> impl Future<Output = Result<(), ReportError>> + Send + use<R> {
     let key = replica.into();
     let assignments = duties.map(|duties| Arc::clone(duties.assignments()));
     if let Some(assignments) = &assignments {
-        assignments.fail(key, FailureCause::Reported, reason);
+        assignments.fail(key, cause, reason);
     }
     async move {
         let assignments = assignments.ok_or(ReportError::Stopped)?;

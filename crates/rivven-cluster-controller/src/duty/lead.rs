@@ -186,8 +186,8 @@ impl Lead {
         let (topic, partition) = self.0.replica.key();
         let enough = self.0.assignments.published.read(|state| {
             let map = state.map();
-            let needed = map.topic_of(topic)?.effective().min_in_sync();
             let found = map.partition_of(topic, partition)?;
+            let needed = map.topic_of(topic)?.min_in_sync(found);
             Some(
                 found.in_sync_starts().count() >= needed
                     || rivven_types::internal::is_planted("below-minimum"),

@@ -56,6 +56,16 @@ pub enum ReplicaCommand {
         /// Topic, partition, and the position up to which the node knows that data was acknowledged.
         positions: Vec<(TopicId, u32, Position)>,
     },
+    /// Like [`Self::Fail`] for replicas whose data is intact, which are then
+    /// [suspended](crate::Partition::suspended). Has no effect on a replica that has failed already. Needs level 10.
+    Suspend {
+        /// Process that holds the replicas and no longer acts as their leader; refused if the node has restarted.
+        start: Start,
+        /// Time of the failure, in milliseconds of the proposer's wall clock.
+        at_ms: u64,
+        /// Topic, partition and current leader epoch.
+        replicas: Vec<(TopicId, u32, LeaderEpoch)>,
+    },
 }
 
 impl ReplicaCommand {
@@ -70,6 +80,7 @@ impl ReplicaCommand {
                 Self::LEVEL
             }
             Self::Lacks { .. } => 7,
+            Self::Suspend { .. } => rivven_settings::MAJORITY_LEVEL,
         }
     }
 }

@@ -77,6 +77,12 @@ impl<'a> Partition<'a> {
         self.ids(self.cell.failed(self.nodes))
     }
 
+    /// Failed replicas that have all acknowledged data, and are [eligible](Self::eligible) once they are repaired. Their
+    /// failure, such as a disk that does not answer, has left their data intact.
+    pub fn suspended(self) -> impl Iterator<Item = NodeId> + use<'a> {
+        self.ids(self.cell.suspended(self.nodes) & (self.cell.in_sync | self.cell.eligible()))
+    }
+
     /// Whether the replica on `node` was in sync last, and no other one is: without it, acknowledged data may be lost.
     /// It may be failed or unverified.
     #[must_use]

@@ -53,7 +53,7 @@ impl Cell {
                             .among(self.unverified(nodes))
                             .any(|replica| replica.slot == by.slot)
                 }
-                Condition::Failed { .. } => is_current,
+                Condition::Failed { .. } | Condition::Suspended => is_current,
                 Condition::Resigned => {
                     is_current && (self.leader() != Some(by) || self.hand_over().is_some())
                 }
@@ -75,6 +75,13 @@ impl Cell {
         failed.fold(0, |bits, (at, _)| bits | 1 << at)
     }
 
+    /// Failed replicas whose data is intact.
+    pub(crate) fn suspended(&self, nodes: &Nodes) -> u32 {
+        let marks = self.holding(nodes);
+        let suspended = marks.filter(|(_, mark)| mark.condition == Condition::Suspended);
+        suspended.fold(0, |bits, (at, _)| bits | 1 << at)
+    }
+
     /// Replicas that are recorded as in sync or eligible under a start before a crash.
     pub(crate) fn unverified(&self, nodes: &Nodes) -> u32 {
         (self.in_sync | self.eligible()) & self.bits(|replica| nodes.is_unverified(replica))
@@ -90,7 +97,9 @@ impl Cell {
         self.conditions(slot, nodes)
             .find_map(|condition| match condition {
                 Condition::Failed { at_ms } => Some(at_ms),
-                Condition::Stored(_) | Condition::Resigned | Condition::Lacks(_) => None,
+                Condition::Stored(_) | Condition::Resigned | Condition::Lacks(_) | Condition::Suspended => {
+                    None
+                }
             })
     }
 
@@ -101,7 +110,10 @@ impl Cell {
             .conditions(slot, nodes)
             .find_map(|condition| match condition {
                 Condition::Stored(position) => Some(position),
-                Condition::Failed { .. } | Condition::Resigned | Condition::Lacks(_) => None,
+                Condition::Failed { .. }
+                | Condition::Resigned
+                | Condition::Lacks(_)
+                | Condition::Suspended => None,
             });
         Some(stored.unwrap_or(Position::EMPTY))
     }
@@ -110,7 +122,9 @@ impl Cell {
     pub(crate) fn lacking(&self, nodes: &Nodes) -> impl Iterator<Item = (Slot, Position)> {
         self.holding(nodes).filter_map(|(_, mark)| match mark.condition {
             Condition::Lacks(acknowledged) => Some((mark.by.slot, acknowledged)),
-            Condition::Stored(_) | Condition::Failed { .. } | Condition::Resigned => None,
+            Condition::Stored(_) | Condition::Failed { .. } | Condition::Resigned | Condition::Suspended => {
+                None
+            }
         })
     }
 

@@ -222,7 +222,7 @@ impl View<'_> {
 
     fn is_enough(&self, key: PartitionKey, in_sync: u32, replicas: usize) -> bool {
         let topic = self.map.topic_of(key.topic());
-        let enough = topic.map_or(1, |topic| topic.effective().min_in_sync());
+        let enough = topic.map_or(1, |topic| topic.min_in_sync_among(replicas));
         let count = usize::try_from(in_sync.count_ones()).unwrap_or(usize::MAX);
         count > 0 && count >= enough.min(replicas)
     }

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 
 use super::view::{Availability, View};
 use crate::{
-    NodeStatus,
+    NodeStatus, Position,
     cell::{Cell, Replica},
 };
 
@@ -39,9 +39,9 @@ impl View<'_> {
             return None;
         }
         let may_be_whole = |replica: &Replica| {
-            let position = cell.position(replica.slot, nodes);
+            let position = cell.position(replica.slot, nodes).unwrap_or(Position::EMPTY);
             cell.lacking(nodes)
-                .all(|(slot, acknowledged)| slot != replica.slot && position >= Some(acknowledged))
+                .all(|(slot, acknowledged)| slot != replica.slot && position >= acknowledged)
         };
         let best = cell.among(heard).filter(may_be_whole).min_by_key(|replica| {
             let slot = replica.slot;

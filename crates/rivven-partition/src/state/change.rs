@@ -259,7 +259,7 @@ impl PartitionState {
     /// Checks that a move which removes replicas keeps enough of them in sync.
     fn check_enough(&self, key: PartitionKey, change: &PartitionChange, replicas: usize) -> Result<(), Rule> {
         let topic = self.map.topic_of(key.topic());
-        let enough = topic.map_or(1, |topic| topic.effective().min_in_sync());
+        let enough = topic.map_or(1, |topic| topic.min_in_sync_among(replicas));
         if change.in_sync.len() < enough.min(replicas) {
             return Err(Rule::EnoughInSync);
         }

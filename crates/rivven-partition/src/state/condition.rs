@@ -21,7 +21,12 @@ impl PartitionState {
                 start,
                 at_ms,
                 replicas,
-            } => self.fail_all(start, &replicas, at_ms),
+            } => self.fail_all(start, &replicas, at_ms, Self::end_suspension),
+            ReplicaCommand::Suspend {
+                start,
+                at_ms,
+                replicas,
+            } => self.fail_all(start, &replicas, at_ms, Self::suspend),
             ReplicaCommand::Repaired { start, replicas } => self.change_own(start, &replicas, Self::repaired),
             ReplicaCommand::Resign { start, replicas } => self.change_own(start, &replicas, Self::resign),
             ReplicaCommand::Lacks { start, positions } => self.lacks(start, &positions),
@@ -138,7 +143,9 @@ impl PartitionState {
 
     /// Version `next` of a partition with everything that follows from its changes; `None` if there are none.
     fn finish(&self, key: PartitionKey, was: &Cell, mut next: Cell) -> Option<(PartitionKey, Cell)> {
-        if (next.in_sync, next.failed(&self.map.nodes)) != (was.in_sync, was.failed(&self.map.nodes)) {
+        let nodes = &self.map.nodes;
+        let sets = |cell: &Cell| (cell.in_sync, cell.failed(nodes), cell.suspended(nodes));
+        if sets(&next) != sets(was) {
             next.set_eligible(self.eligible(key, was, &next));
         }
         next.drop_outdated_marks(&self.map.nodes);
@@ -148,19 +155,36 @@ impl PartitionState {
         })
     }
 
+    /// Fails replicas, after `prepare` has recorded whether their data is intact.
     fn fail_all(
         &mut self,
         start: Start,
         replicas: &[(TopicId, u32, LeaderEpoch)],
         at_ms: u64,
+        prepare: fn(&Self, &mut Cell, Own),
     ) -> Result<Effect, PartitionError> {
         let led = self.map.leaders_of(start.node);
-        let effect = self.change_own(start, replicas, |state, cell, own| state.fail(cell, own, at_ms))?;
+        let effect = self.change_own(start, replicas, |state, cell, own| {
+            prepare(state, cell, own);
+            state.fail(cell, own, at_ms);
+        })?;
         if self.map.leaders_of(start.node) < led {
             let by = self.map.nodes.current_replica(self.check_start(start)?);
             Arc::make_mut(&mut self.map.nodes).set_failed_lead(FailedLead { by, at_ms });
         }
         Ok(effect)
+    }
+
+    fn suspend(&self, cell: &mut Cell, Own { by, bit }: Own) {
+        if cell.failed(&self.map.nodes) & bit == 0 {
+            cell.mark(by, Condition::Suspended);
+        }
+    }
+
+    fn end_suspension(&self, cell: &mut Cell, Own { by, bit }: Own) {
+        if cell.suspended(&self.map.nodes) & bit != 0 {
+            cell.retain_marks(|mark| mark.by != by || mark.condition != Condition::Suspended);
+        }
     }
 
     fn fail(&self, cell: &mut Cell, Own { by, bit }: Own, at_ms: u64) {
@@ -182,7 +206,8 @@ impl PartitionState {
         }
     }
 
-    fn repaired(&self, cell: &mut Cell, Own { by, bit }: Own) {
+    fn repaired(&self, cell: &mut Cell, own @ Own { by, bit }: Own) {
+        self.end_suspension(cell, own);
         if cell.failed(&self.map.nodes) & bit != 0 {
             cell.retain_marks(|mark| mark.by != by || !matches!(mark.condition, Condition::Failed { .. }));
             cell.end_epoch();

@@ -6,7 +6,7 @@ use super::{Effect, PartitionState};
 use rivven_settings::InSyncRule;
 
 use crate::{
-    LEADER_LEASE_MS, MAX_LEADER_LEASE_MS, MAX_NODES, PartitionError, Start, TopicId,
+    LEADER_LEASE_MS, MAX_LEADER_LEASE_MS, MAX_NODES, Partition, PartitionError, Start, TopicId,
     cell::Cell,
     ids::PartitionKey,
     map::history::Changed,
@@ -85,10 +85,23 @@ impl PartitionState {
         })
     }
 
+    /// Makes a majority the default minimum.
+    ///
+    /// No minimum falls, so every eligible replica stays eligible. None becomes eligible either: a replica that left
+    /// under the lower minimum may lack writes that were acknowledged since.
+    pub(super) fn require_majorities(&mut self) -> Effect {
+        if self.map.requires_majorities {
+            return Effect::none();
+        }
+        self.map.requires_majorities = true;
+        Effect::placed(Changed::Settings)
+    }
+
     /// Eligible replicas after a partition changes from `was` to `next`, as bits: those that left the in-sync set while
     /// fewer than `min-in-sync-replicas` remain. Since then nothing was acknowledged, so they have everything.
     ///
-    /// None while the leader may acknowledge with fewer in-sync replicas.
+    /// None while the leader may acknowledge with fewer in-sync replicas. A failed replica counts only if it is
+    /// suspended, because the repair of any other may discard its data.
     pub(super) fn eligible(&self, key: PartitionKey, was: &Cell, next: &Cell) -> u32 {
         if self.map.level2.is_none() || self.map.effective().in_sync() != InSyncRule::Reported {
             return 0;
@@ -99,7 +112,7 @@ impl PartitionState {
         let leader = next.leader().filter(|replica| !nodes.is_unverified(*replica));
         let leader = leader.and_then(|replica| nodes.start_of(replica));
         let needed = self.map.topic_of(key.topic());
-        let needed = needed.map_or(0, |topic| topic.effective().min_in_sync());
+        let needed = needed.map_or(0, |topic| topic.min_in_sync(Partition::new(nodes, next)));
         if next.synced().count() >= needed || !leader.is_none_or(keeps) {
             return 0;
         }
@@ -107,10 +120,10 @@ impl PartitionState {
         let replicas = next.replicas().iter().enumerate();
         let eligible = replicas
             .filter(|(at, replica)| !next.is_in_sync(*at) && was.index_of(replica.slot).is_some_and(had));
-        eligible.fold(0, |bits, (at, _)| bits | 1 << at) & !next.failed(nodes)
+        eligible.fold(0, |bits, (at, _)| bits | 1 << at) & (!next.failed(nodes) | next.suspended(nodes))
     }
 
-    /// Updates the eligible replicas of a topic, or of all, after `min-in-sync-replicas` or `in-sync` has changed.
+    /// Updates the eligible replicas of a topic, or of all, after their minimum or `in-sync` has changed.
     pub(super) fn refresh_eligible(&mut self, topic: Option<TopicId>) -> Vec<Changed> {
         let cells = self.map.topics.cells();
         let affected = cells

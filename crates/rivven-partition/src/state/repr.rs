@@ -33,6 +33,10 @@ const LEVEL_2_FORMAT: u16 = 1;
 /// conditions, which need level 6.
 const LEVEL_6_FORMAT: u16 = 2;
 
+/// Format version of a state that [requires majorities](PartitionMap::requires_majorities). It has the parts of
+/// [`LEVEL_6_FORMAT`].
+const LEVEL_10_FORMAT: u16 = 3;
+
 #[derive(Serialize, Deserialize)]
 struct Repr<N, T> {
     format: u16,
@@ -103,11 +107,12 @@ impl Conditions {
 impl Serialize for PartitionState {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let map = &self.map;
-        let conditions = Conditions::of(map);
+        let conditions = Conditions::of(map).or_else(|| map.requires_majorities.then(Conditions::default));
         let repr = Repr {
             format: match (&map.level2, &conditions) {
                 (None, None) => FIRST_FORMAT,
                 (Some(_), None) => LEVEL_2_FORMAT,
+                (_, Some(_)) if map.requires_majorities => LEVEL_10_FORMAT,
                 (_, Some(_)) => LEVEL_6_FORMAT,
             },
             generation: map.generation,
@@ -164,7 +169,7 @@ impl<'de> Visitor<'de> for StateVisitor {
                 Some(seq.next_element()?.ok_or_else(missing)?),
                 Conditions::default(),
             ),
-            LEVEL_6_FORMAT => seq.next_element()?.ok_or_else(missing)?,
+            LEVEL_6_FORMAT | LEVEL_10_FORMAT => seq.next_element()?.ok_or_else(missing)?,
             other => {
                 let unknown = damaged(format!("format {other} is not known to this build"));
                 return Err(de::Error::custom(unknown));
@@ -229,6 +234,7 @@ fn restored(
             rebalance: repr.rebalance,
             unclean: repr.unclean,
             level2,
+            requires_majorities: repr.format == LEVEL_10_FORMAT,
             history: History::new(repr.generation),
             leader_history: LeaderHistory::new(repr.generation),
         },

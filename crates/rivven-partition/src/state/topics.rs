@@ -131,7 +131,11 @@ impl PartitionState {
         if let Some(topic) = Arc::make_mut(&mut self.map.topics).get_mut(id) {
             topic.replication_factor = replication_factor;
         }
-        Ok(Effect::placed(Changed::Topic(id)))
+        let mut effect = Effect::placed(Changed::Topic(id));
+        if self.map.requires_majorities {
+            effect.changed.extend(self.refresh_eligible(Some(id)));
+        }
+        Ok(effect)
     }
 
     pub(super) fn configure(

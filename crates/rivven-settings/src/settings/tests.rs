@@ -11,15 +11,14 @@ fn set(scope: Scope, key: &str, value: &str) -> Result<Settings, SettingError> {
 fn every_default_is_a_value_and_the_one_that_holds() {
     let none = Settings::default();
     let defaults = Effective {
-        topic: None,
-        cluster: &none,
+        replicas: Some(3),
+        ..Effective::new(None, &none)
     };
     for key in Key::up_to(u32::MAX) {
         set(key.scope, key.name, key.default).unwrap();
         assert_eq!(defaults.get(key.name), Some(key.default));
     }
     let numbers = [
-        (MIN_IN_SYNC, defaults.min_in_sync() as u64),
         (REBUILD_HOLD, defaults.rebuild_hold_ms()),
         (IN_FLIGHT, defaults.moves_in_flight() as u64),
         (IN_FLIGHT_PER_NODE, defaults.moves_in_flight_per_node() as u64),
@@ -77,10 +76,7 @@ fn a_key_of_a_later_level_is_unknown_until_that_is_finalised() {
 fn a_topic_overrides_the_cluster_and_falls_back_to_it() {
     let cluster = set(Scope::Cluster, MIN_IN_SYNC, "2").unwrap();
     let topic = set(Scope::Topic, MIN_IN_SYNC, "3").unwrap();
-    let effective = |topic| Effective {
-        topic,
-        cluster: &cluster,
-    };
+    let effective = |topic| Effective::new(topic, &cluster);
     assert_eq!(effective(None).min_in_sync(), 2);
     assert_eq!(effective(Some(&topic)).min_in_sync(), 3);
     let unset = BTreeMap::from([(MIN_IN_SYNC.into(), None)]);
@@ -133,4 +129,29 @@ fn only_a_key_that_no_level_has_gets_the_advice_to_rename_it() {
     assert!(text("retention").ends_with("x-"));
     assert!(text("retention-time").contains("needs a higher feature level"));
     assert!(text(REBUILD_HOLD).contains("settings set"));
+}
+
+#[test]
+fn replicas_with_data_need_a_majority_unless_a_number_is_set() {
+    let live = Settings::default();
+    let reported = set(Scope::Cluster, IN_SYNC, "reported").unwrap();
+    let one = BTreeMap::from([(MIN_IN_SYNC.into(), Some("1".into()))]);
+    let lowered = reported.with(Scope::Cluster, &one).unwrap();
+    let majority = set(Scope::Topic, MIN_IN_SYNC, MAJORITY).unwrap();
+    let minimums = |topic, cluster| {
+        [1, 2, 3, 4, 5].map(|replicas| {
+            Effective::new(topic, cluster)
+                .with_majority_of(replicas)
+                .min_in_sync()
+        })
+    };
+    assert_eq!(minimums(None, &reported), [1, 2, 2, 3, 3]);
+    assert_eq!(minimums(Some(&majority), &lowered), [1, 2, 2, 3, 3]);
+    assert_eq!(minimums(None, &lowered), [1; 5]);
+    assert_eq!(minimums(None, &live), [1; 5]);
+    assert_eq!(Effective::new(None, &reported).get(MIN_IN_SYNC), Some("1"));
+
+    let change = BTreeMap::from([(MIN_IN_SYNC.into(), Some(MAJORITY.into()))]);
+    let early = live.with_keys(Scope::Topic, &change, Known::at(MAJORITY_LEVEL - 1));
+    assert_eq!(early.unwrap_err().code(), "invalid-setting");
 }

@@ -63,3 +63,45 @@ fn a_report_of_the_program_outlasts_a_later_panic_and_an_earlier_repair() {
     let failed: Vec<_> = failed.map(|failed| (failed.cause, &*failed.reason)).collect();
     assert_eq!(failed, [(FailureCause::Reported, "damaged")]);
 }
+
+#[test]
+fn a_replica_is_suspended_from_level_10_on_until_its_data_is_in_doubt() {
+    let (mut state, _) = cluster(1);
+    let mut conditions = Conditions::default();
+    conditions.fail(KEY, FailureCause::Suspended, "");
+    let commands = reconcile(&mut conditions, &state, true);
+    assert!(
+        matches!(commands[..], [ReplicaCommand::Fail { .. }]),
+        "{commands:?}"
+    );
+    let level_10 = rivven_partition::PartitionCommand::RequireMajorities;
+    state.apply(state.generation() + 1, level_10).unwrap();
+    // The replica is then the last one with all data.
+    for node in [2, 3] {
+        let command = ReplicaCommand::Fail {
+            start: state.map().node(node).unwrap().registration.start(),
+            at_ms: 0,
+            replicas: vec![(
+                KEY.0,
+                KEY.1,
+                state.map().partition_of(KEY.0, KEY.1).unwrap().leader_epoch(),
+            )],
+        };
+        state.apply_replicas(state.generation() + 1, command).unwrap();
+    }
+    let mut is_suspended = |conditions: &mut Conditions| {
+        for command in reconcile(conditions, &state, true) {
+            state.apply_replicas(state.generation() + 1, command).unwrap();
+        }
+        state
+            .map()
+            .partition_of(KEY.0, KEY.1)
+            .unwrap()
+            .suspended()
+            .eq([1])
+    };
+    assert!(is_suspended(&mut conditions));
+    conditions.give_up_data(KEY, conditions.failed()[&KEY].serial);
+    conditions.fail(KEY, FailureCause::Hang, "");
+    assert!(!is_suspended(&mut conditions));
+}

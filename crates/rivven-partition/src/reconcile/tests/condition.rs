@@ -1,5 +1,6 @@
 //! Elections and moves after nodes have reported crashes, failures, repairs and resignations.
 
+mod majorities;
 mod model;
 
 use super::*;

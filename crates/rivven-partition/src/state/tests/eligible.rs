@@ -115,8 +115,9 @@ impl World {
         PartitionKey::new(self.state.map().topic("orders").unwrap().id, 0).unwrap()
     }
 
+    /// Changes a setting. An empty value removes it.
     fn configure(&mut self, topic: Option<TopicId>, key: &str, value: &str) {
-        let changes = [(key.to_owned(), Some(value.to_owned()))].into();
+        let changes = [(key.to_owned(), (!value.is_empty()).then(|| value.to_owned()))].into();
         self.apply(PartitionCommand::Configure { topic, changes });
     }
 
@@ -166,10 +167,10 @@ impl World {
                 let life = life[usize::try_from(self.below(3)).unwrap()];
                 self.members.insert(node, life);
             }
-            _ => {
-                let minimum = ["1", "2", "2", "3"][usize::try_from(self.below(4)).unwrap()];
-                self.configure_minimum(minimum);
-            }
+            _ => match ["1", "2", "2", "3", "", "", "level 10"][usize::try_from(self.below(7)).unwrap()] {
+                "level 10" => _ = self.apply(PartitionCommand::RequireMajorities),
+                minimum => self.configure_minimum(minimum),
+            },
         }
     }
 
@@ -264,7 +265,7 @@ impl World {
                 || process.is_some_and(|process| process.start == *start && process.log == leader.log)
         };
         let replicated = found.in_sync_starts().all(|start| has(&start)) && leader.pending.iter().all(has);
-        let needed = leader.map.topic("orders").unwrap().effective().min_in_sync();
+        let needed = leader.map.topic("orders").unwrap().min_in_sync(found);
         let enough = !leader.keeps_minimum || found.in_sync().count() >= needed;
         if replicated && enough {
             self.acknowledged.clone_from(&leader.log);

@@ -67,6 +67,7 @@ impl Model {
                 _ = self.world.members.insert(node, Liveness::Dead)
             }
             23 if self.processes[&SICK].life == Life::Registered => self.fail_or_repair(),
+            24 if self.processes[&node].life == Life::Registered => self.suspend_or_resume(node),
             _ => {}
         }
     }
@@ -131,10 +132,28 @@ impl Model {
         if self.serves(SICK) {
             return self.world.propose(self.world.failure(SICK)).unwrap();
         }
-        if !self.world.partition().is_last_copy(SICK) {
+        let partition = self.world.partition();
+        if !partition.is_last_copy(SICK) && partition.suspended().all(|node| node != SICK) {
             self.processes.get_mut(&SICK).unwrap().log.clear();
         }
         self.world.repair(SICK);
+    }
+
+    /// Suspends a replica, or lets one that is not sick continue with its data.
+    fn suspend_or_resume(&mut self, node: NodeId) {
+        if self.serves(node) {
+            let (start, replicas) = self.world.own(node);
+            let at_ms = 0;
+            self.world
+                .propose(ReplicaCommand::Suspend {
+                    start,
+                    at_ms,
+                    replicas,
+                })
+                .unwrap();
+        } else if node != SICK {
+            self.world.repair(node);
+        }
     }
 }
 
@@ -143,12 +162,12 @@ fn run(seed: u64, records_crashes: bool) -> Option<usize> {
     let mut model = Model::new(records_crashes);
     let mut random = SplitMix64(seed);
     for record in 0..500 {
-        model.step(random.below(24), 1 + random.below(3), record);
+        model.step(random.below(25), 1 + random.below(3), record);
         let has_all = |leader| model.processes[&leader].log.starts_with(&model.acknowledged);
         model.leader().is_none_or(has_all).then_some(())?;
     }
     (0..9).for_each(|step| model.boot(1 + step % 3));
-    model.world.repair(SICK);
+    (1..=3).for_each(|node| model.world.repair(node));
     let leader = model.leader();
     let leader = leader.unwrap_or_else(|| panic!("seed {seed}: {:?}", model.world.partition()));
     let has_all = model.processes[&leader].log.starts_with(&model.acknowledged);
