@@ -409,6 +409,9 @@ pub struct PartitionBody {
 pub struct CreatedTopicBody {
     /// Id of the topic, which is never reused.
     pub id: u64,
+    /// Consequence of the topic's number of replicas that its creator should know.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notice: Option<String>,
 }
 
 /// Answer of a change that is durable on a quorum.

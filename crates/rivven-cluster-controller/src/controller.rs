@@ -176,7 +176,11 @@ impl Controller<'_> {
             return false;
         }
         let mut changed = false;
-        let mut decided = self.reconcile(reconciler, &state, shard_servers).await;
+        let mut decided = match self.majorities(&state).await {
+            // The other decisions depend on the minimums, so they follow in the next round.
+            Some(command) => vec![command],
+            None => self.reconcile(reconciler, &state, shard_servers).await,
+        };
         if !self.leads() {
             // A scan of many partitions can outlast the term.
             return false;
@@ -267,6 +271,13 @@ impl Controller<'_> {
         status.is_some_and(|status| status.role == Role::Leader && status.term == self.term)
     }
 
+    /// Command that makes majorities the default, once every member understands it.
+    async fn majorities(&self, state: &PartitionState) -> Option<PartitionCommand> {
+        let command = PartitionCommand::RequireMajorities;
+        let is_due = !state.map().requires_majorities() && self.raft.has_level(command.level()).await;
+        is_due.then_some(command)
+    }
+
     /// Change of the lease of partition leaders, once every member understands it.
     async fn leader_lease(
         &self,
@@ -348,6 +359,7 @@ fn describe(command: &PartitionCommand) -> String {
         PartitionCommand::SetLeaderLease { minimum_ms, .. } => {
             format!("partition leaders have leases of at least {minimum_ms} ms")
         }
+        PartitionCommand::RequireMajorities => "writes need a majority of their replicas".into(),
         PartitionCommand::SetNodeWeight { .. }
         | PartitionCommand::AddPartitions { .. }
         | PartitionCommand::SetReplicationFactor { .. }

@@ -192,7 +192,12 @@ impl PartitionManager {
         };
         let command = self.place(&raft, &place).await?;
         match self.propose(command).await? {
-            Applied::TopicCreated { topic, .. } => Ok(topic),
+            Applied::TopicCreated { topic, .. } => {
+                if let Some(notice) = self.read(|map| map.topic_of(topic)?.pause_notice()) {
+                    tracing::warn!(notice, "created a topic whose writes need every replica");
+                }
+                Ok(topic)
+            }
             other @ (Applied::Changed { .. } | Applied::Unchanged { .. }) => {
                 Err(WriteError::unexpected(&other))
             }

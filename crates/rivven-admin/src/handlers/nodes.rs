@@ -107,7 +107,11 @@ pub(crate) fn settings(cluster: &Cluster) -> SettingsBody {
     settings.extend(known.map(|key| {
         let own = map.settings().get(key.name);
         let values = Some(key.values.to_owned());
-        let setting = setting(own.unwrap_or(key.default), own.is_none(), values);
+        let setting = setting(
+            map.effective().get(key.name).unwrap_or(key.default),
+            own.is_none(),
+            values,
+        );
         (key.name.to_owned(), setting)
     }));
     SettingsBody { settings }

@@ -116,8 +116,10 @@ pub(crate) fn create_topic(_: &mut Params<'_>) -> Prepared<CreatedTopicBody, New
         if let Some(factor) = topic.replication_factor {
             spec = spec.replication_factor(factor);
         }
-        let id = api.cluster.partitions().create_topic(&topic.name, spec).await?.0;
-        Ok(CreatedTopicBody { id })
+        let id = api.cluster.partitions().create_topic(&topic.name, spec).await?;
+        let map = api.cluster.partitions().assignments();
+        let notice = map.topic_of(id).and_then(TopicRef::pause_notice);
+        Ok(CreatedTopicBody { id: id.0, notice })
     })
 }
 

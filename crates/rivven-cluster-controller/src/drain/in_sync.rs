@@ -88,9 +88,8 @@ fn removals(map: &PartitionMap, node: NodeId, staying: &BTreeSet<Start>) -> Vec<
         return changes;
     }
     for topic in map.topics() {
-        let minimum = topic.effective().min_in_sync();
         for (number, partition) in (0..).zip(topic.partitions()) {
-            if can_do_without(partition, node, minimum, staying) {
+            if can_do_without(partition, node, topic.min_in_sync(partition), staying) {
                 changes.push(PartitionChange {
                     topic: topic.get().id,
                     partition: number,

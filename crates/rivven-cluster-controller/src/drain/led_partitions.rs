@@ -51,7 +51,6 @@ impl Led {
         }
         for topic in map.topics() {
             let name = &topic.get().name;
-            let minimum = topic.effective().min_in_sync();
             for (number, partition) in (0..).zip(topic.partitions()) {
                 let is_led = partition.leader() == Some(node);
                 if is_led && partition.in_sync().any(|other| other != node && may_lead(other)) {
@@ -60,7 +59,7 @@ impl Led {
                     led.stuck.add(name.as_ref(), number);
                     continue;
                 }
-                if needs(partition, node, minimum, unreliable) {
+                if needs(partition, node, topic.min_in_sync(partition), unreliable) {
                     let others = partition.in_sync().filter(|other| *other != node);
                     led.missed
                         .extend(others.filter(|other| unreliable.contains(other)));

@@ -48,6 +48,8 @@ pub(super) struct ReplicaReport {
     pub(super) in_sync: u64,
     /// `min-in-sync-replicas` of the topic.
     pub(super) minimum: u64,
+    /// Whether the minimum follows the number of replicas. Earlier releases send none.
+    pub(super) needs_majority: bool,
     /// Nodes that may lead the partition, alive or not.
     pub(super) candidates: Vec<NodeId>,
     /// Node whose replica has failed and is the last copy.
@@ -108,8 +110,8 @@ impl PartitionReport {
             ..Self::default()
         };
         for topic in map.topics() {
-            let minimum = topic.effective().min_in_sync() as u64;
             for (number, partition) in (0..).zip(topic.partitions()) {
+                let minimum = topic.min_in_sync(partition) as u64;
                 report.add((map, topic, minimum), number, partition);
             }
         }
@@ -154,10 +156,12 @@ impl PartitionReport {
             complete,
             in_sync,
             minimum,
+            needs_majority: topic.effective().needs_majority(),
             candidates: (partition.in_sync().filter(is_there).chain(partition.eligible()))
                 .chain(partition.unverified().filter(|node| !lives(node)))
                 .collect(),
-            failed_last_copy: partition.failed().find(|node| partition.is_last_copy(*node)),
+            failed_last_copy: (partition.failed().find(|node| partition.is_last_copy(*node)))
+                .or_else(|| partition.suspended().next()),
             unverified: partition.unverified().filter(lives).collect(),
             disks_are_gone: partition.leader().is_none() && disks_are_gone(map, partition),
             lacking: partition.lacking().map(|(node, _)| node).collect(),
@@ -182,7 +186,7 @@ impl PartitionReport {
 
 fn disks_are_gone(map: &PartitionMap, partition: Partition<'_>) -> bool {
     let mut starts = partition.in_sync_starts().peekable();
-    let has_others = partition.eligible().next().is_some();
+    let has_others = partition.eligible().chain(partition.suspended()).next().is_some();
     starts.peek().is_some() && !has_others && starts.all(|start| is_given_up(map, start))
 }
 

@@ -133,7 +133,7 @@ fn partition_commands() -> Vec<PartitionCommand> {
 }
 
 /// Commands of later levels, which are valid in the initial state.
-fn later_commands() -> [PartitionCommand; 3] {
+fn later_commands() -> [PartitionCommand; 4] {
     let lease = PartitionCommand::SetLeaderLease {
         minimum_ms: 1,
         settled: Some(1),
@@ -145,6 +145,7 @@ fn later_commands() -> [PartitionCommand; 3] {
         lease,
         PartitionCommand::KeepsMinimum(registration(1).start()),
         quotas,
+        PartitionCommand::RequireMajorities,
     ]
 }
 

@@ -2,7 +2,7 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use rivven_cluster_controller::{ReportError, duty};
+use rivven_cluster_controller::{FailureCause, ReportError, duty};
 use rivven_cluster_runtime::status::Stage;
 use rivven_partition::TopicId;
 
@@ -28,11 +28,22 @@ impl WeakCluster {
         replica: R,
         reason: &str,
     ) -> impl Future<Output = Result<(), ReportError>> + Send + use<R> {
-        duty::fail_replica(
-            self.upgrade().as_ref().map(|cluster| &*cluster.0.duties),
-            replica,
-            reason,
-        )
+        let duties = self.upgrade().map(|cluster| Arc::clone(&cluster.0.duties));
+        duty::fail_replica(duties.as_deref(), replica, FailureCause::Reported, reason)
+    }
+
+    /// Like [`Self::fail_replica`] for a fault that leaves the data intact, such as a disk that does not answer. While
+    /// the replica has all acknowledged data, it can lead again after its repair.
+    ///
+    /// # Errors
+    /// As [`Self::fail_replica`].
+    pub fn suspend_replica<R: Into<(TopicId, u32)>>(
+        &self,
+        replica: R,
+        reason: &str,
+    ) -> impl Future<Output = Result<(), ReportError>> + Send + use<R> {
+        let duties = self.upgrade().map(|cluster| Arc::clone(&cluster.0.duties));
+        duty::fail_replica(duties.as_deref(), replica, FailureCause::Suspended, reason)
     }
 
     /// Reports a fault that [`Self::fail_replica`] would not mend, such as a full disk, in place of the last one. Nothing

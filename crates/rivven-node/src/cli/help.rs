@@ -174,7 +174,7 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
     ),
     (
         "topic change",
-        &["topic change orders --partitions 24 --set min-in-sync-replicas=2"],
+        &["topic change orders --partitions 24 --set retention-time=7d"],
     ),
     (
         "topic elect",

@@ -183,7 +183,7 @@ pub(super) fn owed(situation: &Situation, map: &PartitionMap) -> Vec<Target> {
             .filter(|node| situation.is_healthy(*node))
             .count();
         Some(
-            healthy >= topic.effective().min_in_sync()
+            healthy >= topic.min_in_sync(partition)
                 && partition.in_sync().any(|node| situation.is_healthy(node)),
         )
     };

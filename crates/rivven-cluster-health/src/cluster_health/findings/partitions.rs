@@ -366,7 +366,7 @@ fn is_nothing_copied(survey: &Survey) -> bool {
 /// so the command that lowers its safety is not the remedy.
 fn too_few_nodes(finding: HealthFinding, example: &ReplicaReport, members: u64) -> (String, HealthFinding) {
     let mut lower = change_replicas(&example.topic, members);
-    if example.minimum > members {
+    if example.minimum > members && !example.needs_majority {
         lower = lower.setting(MIN_IN_SYNC, members.to_string());
     }
     let command = command_of(&lower);

@@ -62,7 +62,8 @@ pub(crate) enum TopicCommand {
         change: ChangeArgs,
     },
     Elect(elect::ElectArgs),
-    /// Delete the old records of a topic for all readers. Needs a certificate, as `produce` does.
+    /// Delete the old records of a topic for all readers. Needs an admin's certificate, or a client's
+    /// with `--write rivven/deleted-records/NAME/`.
     Trim(trim::TrimArgs),
     /// Delete topics and their records. If you type the command at a terminal, it asks before it deletes records.
     Delete(delete::DeleteArgs),
@@ -230,6 +231,8 @@ fn settings_table(settings: &BTreeMap<String, String>) -> comfy_table::Table {
 struct CreatedTopic<'a> {
     name: &'a str,
     id: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    notice: Option<String>,
 }
 
 /// Creates topics with the same number of partitions and replicas.
@@ -265,15 +268,22 @@ fn create(args: &CreateArgs, out: &mut Output) -> Result<(), Failure> {
                     .iter()
                     .filter_map(|(key, value)| Some((key.clone(), value.clone()?))),
             );
-            let id = client.call_with(endpoints::CREATE_TOPIC, &body).await?.id;
-            created.push(CreatedTopic { name, id });
+            let answer = client.call_with(endpoints::CREATE_TOPIC, &body).await?;
+            created.push(CreatedTopic {
+                name,
+                id: answer.id,
+                notice: answer.notice,
+            });
         }
         Ok(())
     });
     // Those before a failure exist.
     if !out.json(&BTreeMap::from([("created", &created)])) {
-        for CreatedTopic { name, id } in &created {
+        for CreatedTopic { name, id, notice } in &created {
             out.line(format_args!("created {name} as number {id}"));
+            if let Some(notice) = notice {
+                out.line(printable(notice));
+            }
         }
     }
     result
