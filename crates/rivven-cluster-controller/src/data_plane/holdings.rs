@@ -71,8 +71,8 @@ struct Lack {
 pub(super) struct Found<'a> {
     pub(super) boot_epoch: BootEpoch,
     pub(super) store: StoreId,
-    /// End position of each replica that has data, sorted by partition.
-    pub(super) positions: &'a [(PartitionKey, Position)],
+    /// End position of each replica that has data, sorted by partition. `None` if the data plane reports none.
+    pub(super) positions: Option<&'a [(PartitionKey, Position)]>,
     /// Replicas that were repaired, and may have lost their newest data in the repair.
     pub(super) incomplete: &'a [PartitionKey],
     /// Whether the stored data may have changed since this node last registered with the cluster. `true` if the process
@@ -94,8 +94,15 @@ impl Holdings {
         // If the storage is empty but should contain data, the node may have been started on the wrong storage. In that
         // case, mark all replicas as lacking data, including those that are supposed to be empty. An unmarked replica
         // would accept writes, and these writes would disappear once the operator puts the original storage back.
-        let is_missing = found.positions.is_empty() && !self.extents.is_empty();
-        let grown_in = (is_missing || (found.has_changed && !self.is_final)).then_some(self.store);
+        let may_have_grown = match found.positions {
+            Some(positions) => {
+                let is_missing = positions.is_empty() && !self.extents.is_empty();
+                is_missing || (found.has_changed && !self.is_final)
+            }
+            // Without positions, only the id of the storage shows whether the data is there.
+            None => self.store.is_some(),
+        };
+        let grown_in = may_have_grown.then_some(self.store);
         let before = std::mem::take(&mut self.lacking);
         for key in held {
             let mut lack = before.get(&key).copied().unwrap_or_else(|| Lack {
@@ -121,7 +128,7 @@ impl Holdings {
             } else {
                 position < end
             };
-            if is_elsewhere || is_shorter {
+            if is_elsewhere || (is_shorter && found.positions.is_some()) {
                 self.extents.remove(&key);
                 self.lacking.insert(key, lack);
             } else if lack.extent != Extent::EMPTY {
@@ -175,10 +182,15 @@ impl Holdings {
 
 impl Found<'_> {
     fn position(&self, key: PartitionKey) -> Position {
-        let at = self.positions.binary_search_by_key(&key, |(key, _)| *key);
-        let found = at.ok().and_then(|at| self.positions.get(at));
-        found.map_or(Position::EMPTY, |(_, position)| *position)
+        position_of(self.positions.unwrap_or_default(), key)
     }
+}
+
+/// End position of a replica among `positions`, which are sorted by partition.
+pub(super) fn position_of(positions: &[(PartitionKey, Position)], key: PartitionKey) -> Position {
+    let at = positions.binary_search_by_key(&key, |(key, _)| *key);
+    let found = at.ok().and_then(|at| positions.get(at));
+    found.map_or(Position::EMPTY, |(_, position)| *position)
 }
 
 #[cfg(test)]

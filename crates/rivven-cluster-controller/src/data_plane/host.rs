@@ -10,7 +10,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use rivven_cluster_runtime::StartError;
-use rivven_partition::{PartitionMap, Start};
+use rivven_partition::{PartitionMap, Position, Start};
 use rivven_transport::{LocalIdentity, TaskGroup};
 use tokio::{
     sync::{Mutex, watch},
@@ -19,12 +19,13 @@ use tokio::{
 
 use super::{
     erased::AnyPlane,
+    holdings::{Extent, position_of},
     inventory::{self, CleanStop, Inventory, digest},
     label::Store,
     restart::Restart,
     sealed,
 };
-use crate::usage::meter::Meter;
+use crate::{duty::PartitionKey, usage::meter::Meter};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::data_plane::host";
@@ -87,7 +88,9 @@ impl PlaneHost {
         }
         let found = digest(positions.as_deref());
         let clean_stop = inventory.clean_stop.take();
-        let clean_stop = clean_stop.filter(|stop| stop.is_continued_by(me, found));
+        // A clean stop says nothing about a storage of which neither the positions nor the id can be compared.
+        let is_comparable = positions.is_some() || store.is_some();
+        let clean_stop = clean_stop.filter(|stop| is_comparable && stop.is_continued_by(me, found));
         let intact_since = clean_stop.map_or(me.boot_epoch, |stop| stop.intact_since);
         Ok(Some(Arc::new(Self {
             plane,
@@ -105,7 +108,7 @@ impl PlaneHost {
     pub(super) async fn track(&self, map: impl Fn() -> PartitionMap) {
         loop {
             sleep(EXTENT_INTERVAL).await;
-            if let Err(error) = self.note_extents(&map(), false).await {
+            if let Err(error) = self.note_extents(&map(), None).await {
                 tracing::debug!(target: LOG_TARGET, node_id = self.me.node, error, "the extents of the replicas were not written");
             }
         }
@@ -146,11 +149,13 @@ impl PlaneHost {
     pub async fn stop(&self, map: &PartitionMap, is_intact: bool) -> Option<String> {
         let stop = async {
             self.plane.flush().await;
-            self.note_extents(map, is_intact).await?;
+            let positions = self.plane.positions().await;
+            let ends = is_intact.then(|| positions.as_deref().unwrap_or_default());
+            self.note_extents(map, ends).await?;
             let clean_stop = CleanStop {
                 start: self.me,
                 intact_since: self.restart.intact_since(),
-                digest: digest(self.plane.positions().await.as_deref()),
+                digest: digest(positions.as_deref()),
             };
             self.write(is_intact.then_some(clean_stop)).await
         };
@@ -164,12 +169,21 @@ impl PlaneHost {
         Some(format!("{cause}; the next start counts as one after a crash"))
     }
 
-    async fn note_extents(&self, map: &PartitionMap, is_final: bool) -> Result<(), String> {
+    /// Writes the extents of the replicas. At a clean stop, `ends` has the positions for those without an extent.
+    async fn note_extents(
+        &self,
+        map: &PartitionMap,
+        ends: Option<&[(PartitionKey, Position)]>,
+    ) -> Result<(), String> {
+        let stored = |key| {
+            let end = position_of(ends?, key);
+            (end != Position::EMPTY).then_some(Extent::new(Position::EMPTY, end))
+        };
         let keys: Vec<_> = self.inventory.borrow().keys().collect();
         let extents = keys
             .into_iter()
-            .filter_map(|key| Some((key, self.plane.extent(key)?)));
-        self.restart.note(map, extents.collect(), is_final).await
+            .filter_map(|key| Some((key, self.plane.extent(key).or_else(|| stored(key))?)));
+        self.restart.note(map, extents.collect(), ends.is_some()).await
     }
 
     async fn write(&self, clean_stop: Option<CleanStop>) -> Result<(), String> {
@@ -191,5 +205,73 @@ impl fmt::Debug for PlaneHost {
         f.debug_struct("PlaneHost")
             .field("path", &self.path)
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::BoxFuture;
+    use rivven_partition::{ReplicaLoad, StorageLimits};
+    use rivven_types::{BootEpoch, ClusterId, InstanceId};
+
+    use super::*;
+    use crate::data_plane::Call;
+
+    /// Plane without positions, which may name its storage.
+    struct Plane(Option<PathBuf>);
+
+    impl AnyPlane for Plane {
+        fn call<'a>(&'a self, _: &'a Call) -> BoxFuture<'a, bool> {
+            async { true }.boxed()
+        }
+
+        fn positions(&self) -> BoxFuture<'_, Option<Vec<(PartitionKey, Position)>>> {
+            async { None }.boxed()
+        }
+
+        fn storage_dir(&self) -> Option<PathBuf> {
+            self.0.clone()
+        }
+
+        fn extent(&self, _: PartitionKey) -> Option<Extent> {
+            None
+        }
+
+        fn replica_load(&self, _: PartitionKey) -> Option<ReplicaLoad> {
+            None
+        }
+
+        fn storage_limits(&self) -> StorageLimits {
+            StorageLimits::default()
+        }
+
+        fn flush(&self) -> BoxFuture<'_, ()> {
+            async {}.boxed()
+        }
+
+        fn time_limit(&self) -> Duration {
+            Duration::from_secs(60)
+        }
+    }
+
+    #[tokio::test]
+    async fn a_clean_stop_does_not_vouch_for_a_storage_that_the_plane_tells_nothing_about() {
+        for (names_storage, intact_since) in [(true, 1), (false, 2)] {
+            let dir = tempfile::tempdir().unwrap();
+            let tasks = TaskGroup::current();
+            let start = async |boot_epoch| {
+                let local = LocalIdentity {
+                    cluster: ClusterId::from_bytes([9; 16]),
+                    node: 1,
+                    instance: InstanceId::from_bytes([1; 16]),
+                    boot_epoch: BootEpoch(boot_epoch),
+                };
+                let plane = Arc::new(Plane(names_storage.then(|| dir.path().join("storage"))));
+                let host = PlaneHost::open(Some(plane), dir.path(), &local, &tasks).await;
+                host.unwrap().unwrap()
+            };
+            assert_eq!(start(1).await.stop(&PartitionMap::default(), true).await, None);
+            assert_eq!(start(2).await.restart.intact_since(), BootEpoch(intact_since));
+        }
     }
 }

@@ -202,12 +202,11 @@ impl Restart {
         let found = Found {
             boot_epoch: self.me.boot_epoch,
             store: self.store.as_ref().and_then(Store::id),
-            positions: self.positions.as_deref().unwrap_or_default(),
+            positions: self.positions.as_deref(),
             incomplete: &incomplete,
             has_changed: registered.is_some_and(|registered| registered < self.intact_since),
         };
-        // A plane that names no storage and no extent may keep its data in memory, and expects to lead without it.
-        let is_tracked = self.positions.is_some() && (self.store.is_some() || holdings.has_extents());
+        let is_tracked = self.store.is_some() || (self.positions.is_some() && holdings.has_extents());
         let is_tracked = is_tracked && !rivven_types::internal::is_planted("missing-as-empty");
         holdings.settle(|key| in_sync_under(map, key, self.me));
         let held = held(map, self.me.node).filter(|_| is_tracked && registered.is_some());
@@ -225,19 +224,20 @@ impl Restart {
     /// Commands that record a crash before `start`.
     fn commands(&self, map: &PartitionMap, start: Start, holdings: &Holdings) -> Vec<ReplicaCommand> {
         let crashed = |positions| ReplicaCommand::Crashed { start, positions };
-        let Some(positions) = &self.positions else {
-            return vec![crashed(None)];
-        };
         let flat = |((topic, partition), position)| (topic, partition, position);
+        let lacking: Vec<_> = holdings.lacking().map(flat).collect();
+        let lacks = batches(&lacking).map(|positions| ReplicaCommand::Lacks { start, positions });
+        let Some(positions) = &self.positions else {
+            return [crashed(None)].into_iter().chain(lacks).collect();
+        };
         let held = positions
             .iter()
             .filter(|(key, _)| in_sync_under(map, *key, start).is_some());
         let held: Vec<_> = held.copied().map(flat).collect();
-        let lacking: Vec<_> = holdings.lacking().map(flat).collect();
         (held.is_empty().then(Vec::new).into_iter())
             .chain(batches(&held))
             .map(|positions| crashed(Some(positions)))
-            .chain(batches(&lacking).map(|positions| ReplicaCommand::Lacks { start, positions }))
+            .chain(lacks)
             .collect()
     }
 

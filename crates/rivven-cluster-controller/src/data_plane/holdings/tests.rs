@@ -25,7 +25,7 @@ fn start(holdings: &mut Holdings, store: u64, offset: u64, has_changed: bool) ->
     let found = Found {
         boot_epoch: BootEpoch(2),
         store,
-        positions: &[(KEY, at(offset))],
+        positions: Some(&[(KEY, at(offset))]),
         incomplete: &[],
         has_changed,
     };
@@ -146,4 +146,25 @@ fn a_repaired_replica_keeps_lacking_data_unless_a_clean_stop_has_recorded_its_en
         holdings.start(found, [KEY].into_iter());
         assert_eq!(start(&mut holdings, 1, 100, true), expected);
     }
+}
+
+#[test]
+fn without_positions_a_replica_lacks_data_until_its_storage_is_back() {
+    let mut holdings = Holdings::default();
+    let lacks = [1, 1, 2, 2, 1].map(|store| {
+        let found = Found {
+            boot_epoch: BootEpoch(2),
+            store: Some(Start {
+                node: 1,
+                instance: InstanceId::from_bytes([1; 16]),
+                boot_epoch: BootEpoch(store),
+            }),
+            positions: None,
+            incomplete: &[],
+            has_changed: false,
+        };
+        holdings.start(found, [KEY].into_iter());
+        holdings.lacking().count()
+    });
+    assert_eq!(lacks, [0, 0, 1, 1, 0]);
 }
