@@ -76,8 +76,9 @@ pub trait DataPlane: Send + Sync + 'static {
     ///
     /// After a crash, or if the positions differ from those at the last stop, the replicas of this node are
     /// [unverified](crate::Partition::unverified): intact ones are elected first. If there is none, the greatest
-    /// position wins, and a single replica waits until a second one that was in sync is back. Without positions any of
-    /// them leads, which loses no data only if every acknowledged write was synced and no disk is damaged.
+    /// position wins, and a single replica waits until a second one that was in sync is back. A replica that is shorter
+    /// than at a clean stop [lacks data](crate::Partition::lacking). Without positions and a [`Self::storage_dir`], the
+    /// replicas are unverified after every restart, and any of them leads if none is intact.
     ///
     /// Listed replicas that belong to other nodes by now are [closed](Self::close).
     ///
@@ -87,11 +88,10 @@ pub trait DataPlane: Send + Sync + 'static {
         async { None }
     }
 
-    /// Directory of the storage, or any directory that is mounted, copied and lost with it. By default `None`. Has an
-    /// effect only together with [`Self::stored`].
+    /// Directory of the storage, or any directory that is mounted, copied and lost with it. By default `None`.
     ///
     /// The node keeps the file `owner.json` there. It refuses the storage of another node or cluster with
-    /// `foreign-store`, and notices after a crash that it has got another one, such as an empty mount point. Its
+    /// `foreign-store`, and notices that it has got another one, such as an empty mount point. Its
     /// replicas then [lack data](crate::Partition::lacking).
     fn storage_dir(&self) -> Option<PathBuf> {
         None
@@ -160,8 +160,8 @@ pub trait DataPlane: Send + Sync + 'static {
     /// [last copy](Failure::is_last_copy). After `true` it gets duties again, and is in sync once its leader reports
     /// it.
     ///
-    /// Called a second after the failure, then at doubling intervals of up to a minute. By default `true` after a panic
-    /// or a hang, and `false` for a failure that the program has reported, which then lasts until the node restarts.
+    /// Called a second after the failure, then at doubling intervals of up to a minute. By default `false` after
+    /// [`WeakCluster::fail_replica`], so that the failure lasts until the node restarts, and otherwise `true`.
     fn repair(&self, failure: &Failure) -> impl Future<Output = bool> + Send {
         std::future::ready(failure.cause != FailureCause::Reported)
     }
