@@ -43,13 +43,12 @@ pub trait LogStore: Send + Sync + 'static {
     /// The storage cannot be changed.
     fn delete(&self, replica: (TopicId, u32)) -> io::Result<()>;
 
-    /// Directory of the store, or any directory that is mounted, copied and lost with it. By default `None`.
+    /// Directory of the store, or any directory that is mounted, copied and lost with it. `None` is only for a store
+    /// whose records need not outlive the process.
     ///
-    /// The node keeps `owner.json` and `set-aside/` in this directory. Without a directory, the node cannot refuse the
-    /// store of another cluster, and it deletes the records that an unclean election has overruled.
-    fn dir(&self) -> Option<&Path> {
-        None
-    }
+    /// The node keeps `owner.json` there, to notice a missing or foreign store, and `set-aside/`, for the records that an
+    /// unclean election has overruled.
+    fn dir(&self) -> Option<&Path>;
 
     /// Whether the files of an open, non-empty replica were deleted or replaced. New writes to such a replica would be
     /// missing after the next start. By default `false`.

@@ -5,7 +5,7 @@ use rivven_cluster::{
     InstanceId, LeaderEpoch, PartitionEpoch, Position, Start, TopicId,
     transport::{
         admission::{Cost, Declaration},
-        identity::{Rights, Role, Roles},
+        identity::{DELETED_RECORDS, Rights, Role, Roles},
         methods,
     },
 };
@@ -28,9 +28,6 @@ pub(crate) const MAX_PIECES: usize = 1_024;
 
 /// Number of partitions that one call of [`ReadMany`] reads at a time.
 pub(crate) const READS_AT_ONCE: usize = 8;
-
-/// Prefix of the keys that say up to where the records of a partition are deleted.
-pub(crate) const DELETED_RECORDS: &str = "rivven/deleted-records/";
 
 /// Feature level from which on all nodes know attributes, journals, deleted records and streamed pieces.
 pub(crate) const LEVEL: u32 = 7;

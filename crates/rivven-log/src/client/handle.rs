@@ -215,7 +215,8 @@ impl PartitionLog {
     /// Deletes the records below `offset` for all readers, and returns the new start of the log. Replicas free the
     /// space of whole segments at their next periodic upkeep.
     ///
-    /// Needs feature level 7. A restricted client also needs the permission to write `rivven/deleted-records/NAME/`.
+    /// Needs feature level 7. Every caller but a member or an admin needs a grant to write
+    /// `rivven/deleted-records/NAME/`, also a client that may use all other keys.
     ///
     /// # Errors
     /// [`LogError`], such as [`LogError::OffsetOutOfRange`] if `offset` is beyond the end of the log. It is safe to

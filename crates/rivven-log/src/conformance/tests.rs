@@ -54,6 +54,10 @@ impl Store {
 }
 
 impl LogStore for Store {
+    fn dir(&self) -> Option<&std::path::Path> {
+        None
+    }
+
     fn list(&self) -> io::Result<Vec<(TopicId, u32)>> {
         let all = self.disk.lock().unwrap().clone().into_keys();
         Ok(all.filter(|_| !self.has(Defect::ListIsEmpty)).collect())

@@ -15,7 +15,7 @@ use crate::store::Key;
 
 /// Prefix of the keys that hold the deletion positions. A full key continues with the topic name, the topic id and the
 /// partition number.
-const PREFIX: &str = crate::wire::DELETED_RECORDS;
+const PREFIX: &str = rivven_cluster::transport::identity::DELETED_RECORDS;
 
 /// Timeout of a read of the deletion keys. The read is local to this node.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);

@@ -187,7 +187,7 @@ impl Node {
             for replica in replicas.iter().filter(|_| periods >= STALL_PERIODS) {
                 if replica.is_intact() && !self.is_last_copy(replica.key) {
                     let cause = format!("its disk has not answered for {limit:?}, the `stall_limit`");
-                    self.fail(replica, &io::Error::other(cause));
+                    self.fail(replica, &io::Error::new(io::ErrorKind::TimedOut, cause));
                 }
             }
         }

@@ -345,8 +345,15 @@ impl Node {
         (state.summary, state.leading) = (state.current(), None);
         state.condition = state.condition.max(Condition::after(error));
         drop(state);
+        let reason = error.to_string();
         // The failure takes effect without waiting.
-        drop(self.cluster.fail_replica(replica.key, &error.to_string()));
+        match error.kind() {
+            // A disk that is slow or full keeps what it has synced.
+            io::ErrorKind::TimedOut | io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+                drop(self.cluster.suspend_replica(replica.key, &reason));
+            }
+            _ => drop(self.cluster.fail_replica(replica.key, &reason)),
+        }
     }
 }
 

@@ -164,7 +164,7 @@ async fn a_single_deleted_record_leaves_the_files_of_every_node() {
     let nodes = rig.whole(21).await;
     let holders = || nodes.map(|node| any_file_has(&rig.store_dir(node), "CUSTOMER"));
     assert_eq!(holders(), [true; 3]);
-    log.delete_before(1).await.unwrap();
+    rig.member_log().await.delete_before(1).await.unwrap();
     until("no file has the record", || {
         (holders() == [false; 3]).then_some(())
     })

@@ -1,8 +1,13 @@
 //! Disks that hang, are full or are damaged, on nodes that are healthy otherwise.
 
-use std::{sync::atomic::Ordering::SeqCst, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
 
-use rivven_cluster::{HealthState, NodeId, Outcome};
+use cluster_rig::TIMEOUT;
+use rivven_cluster::{HealthState, NodeId, Outcome, TopicSpec};
+use rivven_log::LogClient;
 
 use crate::nodes::{LogNodes, append, check, flip_a_bit, record, until};
 
@@ -53,6 +58,36 @@ async fn all_replicas_return_after_the_disks_of_both_followers_or_all_disks_have
     }
     rig.whole(20).await;
     check(&log, 0..20).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_whose_disk_has_hung_takes_over_from_a_lost_leader_with_every_acknowledged_record() {
+    let mut rig = LogNodes::start(3).await;
+    rig.wait_for_level(10).await;
+    let spec = TopicSpec::new(1).replication_factor(3);
+    rig.any().partitions().create_topic("log", spec).await.unwrap();
+    let logs = LogClient::from(&rig.client).with_timeout(TIMEOUT);
+    let log = logs.partition("log", 0).await.unwrap();
+    append(&log, 0..10).await;
+    let [leader, hung, stopped] = rig.whole(10).await;
+    rig.stop(stopped).await;
+    let disk = Arc::clone(&rig.stores[&hung].disk);
+    disk.hangs.store(true, SeqCst);
+    let is_suspended = || {
+        let map = rig.any().partitions().assignments();
+        map.partition("log", 0)?.suspended().eq([hung]).then_some(())
+    };
+    tokio::select! {
+        offset = log.append(record(10)) => panic!("one disk has acknowledged {offset:?}"),
+        () = until("the hung replica is suspended", is_suspended) => {}
+    }
+    rig.kill(leader).await;
+    disk.hangs.store(false, SeqCst);
+    rig.boot(stopped).await;
+    until("the others serve", || (rig.in_sync().len() == 2).then_some(())).await;
+    assert!(log.offsets().await.unwrap().end >= 10);
+    let read = log.read(0, usize::MAX, Duration::ZERO).await.unwrap();
+    assert!((0..10).all(|offset| read.records.iter().any(|stored| stored.value == record(offset))));
 }
 
 /// Provokes and resolves `plane-impaired`.
@@ -116,6 +151,7 @@ async fn a_new_leader_deletes_records_although_its_full_follower_cannot_catch_up
     rig.stop(first).await;
     until("it leads alone", || (rig.in_sync() == [leader]).then_some(())).await;
 
+    let log = rig.member_log().await;
     assert_eq!(log.deletable_offsets().await.unwrap(), 0..20);
     assert_eq!(log.offset_at_time_within(0..20, u64::MAX).await.unwrap(), 20);
     assert_eq!(log.delete_before(10).await.unwrap(), 10);
@@ -144,7 +180,7 @@ async fn a_store_at_its_limit_refuses_appends_and_deletes_nothing() {
     rig.whole(200).await;
     check(&log, 0..200).await;
 
-    log.delete_before(100).await.unwrap();
+    rig.member_log().await.delete_before(100).await.unwrap();
     let has_room = || rig.problem("store-nearly-full").is_none().then_some(());
     until("the warning ends", has_room).await;
     append(&log, 200..210).await;

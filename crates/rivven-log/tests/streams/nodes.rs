@@ -173,6 +173,12 @@ impl LogNodes {
             .unwrap()
     }
 
+    /// Partition of the topic `log` for a member, which needs no grant to delete records.
+    pub(crate) async fn member_log(&self) -> PartitionLog {
+        let logs = LogClient::from(self.any()).with_timeout(TIMEOUT);
+        logs.partition("log", 0).await.unwrap()
+    }
+
     /// Creates the topic `log` with two replicas, of which one suffices, and these records. Returns its leader first.
     pub(crate) async fn create_on_two(&self, offsets: Range<u64>) -> (PartitionLog, [NodeId; 2]) {
         let spec = TopicSpec::new(1)
@@ -358,6 +364,10 @@ pub(crate) async fn check(log: &PartitionLog, offsets: Range<u64>) {
 struct Faulty<T>(T, Arc<Disk>);
 
 impl LogStore for Faulty<SegmentStore> {
+    fn dir(&self) -> Option<&Path> {
+        None
+    }
+
     fn list(&self) -> io::Result<Vec<(TopicId, u32)>> {
         self.0.list()
     }

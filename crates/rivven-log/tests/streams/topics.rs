@@ -127,14 +127,19 @@ async fn deleted_records_stay_gone_under_the_next_leader_and_free_their_space() 
     let log = rig.create(&[]).await;
     append(&log, 0..100).await;
     assert_eq!(
-        log.delete_before(101).await.unwrap_err().code(),
+        log.delete_before(1).await.unwrap_err().code(),
+        "topic-not-granted"
+    );
+    let member = rig.member_log().await;
+    assert_eq!(
+        member.delete_before(101).await.unwrap_err().code(),
         "offset-out-of-range"
     );
     // The middle of a batch, and then an offset that is gone already.
     assert_eq!(
         (
-            log.delete_before(75).await.unwrap(),
-            log.delete_before(5).await.unwrap()
+            member.delete_before(75).await.unwrap(),
+            member.delete_before(5).await.unwrap()
         ),
         (75, 75)
     );

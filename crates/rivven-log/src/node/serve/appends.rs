@@ -299,7 +299,8 @@ pub(super) fn give_way(node: &Node, led: &Led) -> Stop {
     let lead = led.lead.clone();
     let now = Instant::now();
     let topic = map.topic_of(lead.replica().topic_id);
-    let is_spare = topic.is_some_and(|topic| lead.in_sync().len() > topic.effective().min_in_sync());
+    let minimum = topic.and_then(|topic| Some(topic.min_in_sync(topic.partition(lead.replica().partition)?)));
+    let is_spare = minimum.is_some_and(|minimum| lead.in_sync().len() > minimum);
     let mut state = lock(&led.replica.state);
     let earlier = state.resigned.filter(|last| now < last.at + RESIGNATION_INTERVAL);
     match earlier {
