@@ -211,7 +211,7 @@ async fn all_are_led(plane: &Plane) {
 async fn elect(run: impl Fn(&str) -> Command, after: &Plane) {
     until("the status names the command", async || {
         let (text, _) = said(run("status").output()?);
-        let (plan, _) = said(run("topic elect --all --plan").output()?);
+        let (plan, _) = said(run("topic elect --all --accept-loss --plan").output()?);
         let is_named = text
             .lines()
             .next()
@@ -233,12 +233,18 @@ async fn elect(run: impl Fn(&str) -> Command, after: &Plane) {
         1,
         "unknown-partition",
     );
+    // The plane does not say where its replicas end, so any of them may be empty.
+    fails(
+        &mut run("topic elect --all --reason restore"),
+        1,
+        "no-replica-to-elect",
+    );
     assert!(after.0.lock().unwrap().is_empty());
     let one = prints(&mut run(
         "topic elect orders --partition 3 --node 2 --reason newer",
     ));
     assert_eq!(one, "node 2 leads orders/3\n");
-    let elect = || prints(&mut run("topic elect --all --reason restore"));
+    let elect = || prints(&mut run("topic elect --all --accept-loss --reason restore"));
     assert_eq!(elect().matches("leads orders/").count(), 3);
     all_are_led(after).await;
     assert_eq!(elect(), "no partition lacks a leader\n");

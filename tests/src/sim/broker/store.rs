@@ -16,6 +16,10 @@ use rivven_log::{Batch, LogStore, Retention, SegmentStore, StoredLog};
 pub(super) struct Fillable<T>(pub(super) T, pub(super) Arc<AtomicBool>);
 
 impl LogStore for Fillable<SegmentStore> {
+    fn dir(&self) -> Option<&std::path::Path> {
+        None
+    }
+
     fn list(&self) -> io::Result<Vec<(TopicId, u32)>> {
         self.0.list()
     }

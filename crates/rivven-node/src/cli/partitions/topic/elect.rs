@@ -21,9 +21,9 @@ use crate::{
 /// Any record that the elected replica lacks is lost. Partitions that have a leader are not changed.
 ///
 /// By default, the command elects the running replica with the most data. It does so only if at least one running
-/// replica had all acknowledged records, as far as the cluster last knew. That is the case, for example, after a
-/// restore that has left the data of the partitions intact. To elect a leader without that condition, add --accept-loss
-/// or --node.
+/// replica had all acknowledged records, as far as the cluster last knew, and says where its data ends. That is the
+/// case, for example, after a restore that has left the data of the partitions intact. To elect a leader without that
+/// condition, add --accept-loss or --node.
 #[derive(Debug, Args)]
 pub(crate) struct ElectArgs {
     /// Name of the topic.
@@ -186,7 +186,8 @@ fn conclude(
         }
         left => {
             let message = format!(
-                "no running node qualifies for {left} of the partitions; start the nodes that `rivven-node topic list \
+                "no running replica of {left} of the partitions was in sync and says where its data ends; \
+                 start the nodes that `rivven-node topic list \
                  NAME` shows in sync, or add --accept-loss, or name a replica with --node; either loses the records that \
                  the elected replica lacks"
             );
@@ -244,10 +245,10 @@ fn choose(
     };
     let was_whole = |node| (partition.isr.contains(&node), partition.eligible.contains(&node));
     // A replica that was whole and is silent now may have more than all that have answered.
-    let compares = |node| positions.is_empty() || position(node).is_some();
-    let is_safe = replicas().any(|node| was_whole(node) != (false, false) && compares(node));
+    let is_safe = replicas().any(|node| was_whole(node) != (false, false) && position(node).is_some());
     let best = replicas().min_by_key(|node| Reverse((position(*node), was_whole(*node))))?;
-    (is_safe || accepts_loss && position(best).is_some()).then_some(best)
+    let has_claim = position(best).is_some() || was_whole(best) != (false, false);
+    (is_safe || accepts_loss && has_claim).then_some(best)
 }
 
 fn show(elections: &[Election], is_plan: bool, out: &mut Output) {
@@ -331,7 +332,8 @@ mod tests {
             chosen(&[2, 3], &[(1, 1, 50), (2, 1, 50), (3, 1, 50)], false),
             Some(2)
         );
-        assert_eq!(chosen(&[3], &[], false), Some(3));
+        assert_eq!(chosen(&[3], &[], false), None, "it may be empty");
+        assert_eq!(chosen(&[3], &[], true), Some(3));
         assert_eq!(chosen(&[3], &[(1, 1, 50)], false), None);
         assert_eq!(chosen(&[], &[(1, 0, 0), (2, 1, 5)], false), None);
         assert_eq!(chosen(&[], &[(1, 0, 0), (2, 1, 5)], true), Some(2));
