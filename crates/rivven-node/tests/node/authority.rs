@@ -8,8 +8,9 @@ use std::{
 
 use rivven_cluster::PeerAddr;
 use rivven_node::harness::Harness;
+use rivven_transport::identity::Rotation;
 
-use crate::support::{LIMIT, fails, options, prints, program, until};
+use crate::support::{LIMIT, curl, fails, options, prints, program, until};
 
 /// Cluster of one node, whose files are copies of those beside the authority, as on another machine.
 struct Fixture {
@@ -146,6 +147,97 @@ async fn a_change_without_the_cluster_is_made_up_for_and_other_directories_are_r
         "{log}"
     );
     check_backup(&fixture, &backup);
+}
+
+/// Program with OpenSSL, whose operator does only what `cert rotate-ca` prints for it.
+struct HttpsClient {
+    /// Name in the list of the command.
+    holder: &'static str,
+    /// Directory of its files.
+    machine: PathBuf,
+    arguments: Vec<String>,
+}
+
+impl HttpsClient {
+    fn follow(&self, plan: &str) {
+        let plan: serde_json::Value = serde_json::from_str(plan).unwrap();
+        let rows = plan["waiting"].as_array().unwrap().iter();
+        for row in rows.filter(|row| row["holder"] == self.holder) {
+            let todo = row["todo"].as_str().unwrap();
+            let between = |before, after| Some(Path::new(todo.split_once(before)?.1.split_once(after)?.0));
+            if let Some(file) = between("make it trust ", " before step 2") {
+                fs::copy(file, self.machine.join("ca.pem")).unwrap();
+            } else if let Some(dir) = between("copy ca.pem and node.pem from ", " to its machine") {
+                for name in ["ca.pem", "node.pem"] {
+                    fs::copy(dir.join(name), self.machine.join(name)).unwrap();
+                }
+            }
+        }
+    }
+
+    #[track_caller]
+    fn is_served(&self, fixture: &Fixture) {
+        let node = fixture.harness.node(1).unwrap();
+        let mut request = curl(node, "/metrics", &self.machine.join("ca.pem"));
+        request.args(["--fail", "--noproxy", "*"]).args(&self.arguments);
+        assert!(prints(request.current_dir(&self.machine)).contains("# TYPE"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn https_clients_that_follow_the_list_are_served_in_every_step_of_two_changes() {
+    let fixture = Fixture::start().await;
+    fs::remove_dir_all(fixture.path("tls/client-billing")).unwrap();
+    prints(program(["cert", "issue", "--operator=eyes", "--role=viewer", "--ca"]).arg(fixture.path("tls")));
+    let token = fixture.path("token");
+    prints(
+        fixture
+            .command("token create grafana --role viewer --out")
+            .arg(&token),
+    );
+    let bearer = format!(
+        "Authorization: Bearer {}",
+        fs::read_to_string(token).unwrap().trim()
+    );
+    let clients = [
+        ("token/grafana", vec!["--header", &bearer]),
+        ("operator/eyes", vec!["--cert", "node.pem", "--key", "node.key"]),
+        ("any other client", vec![]),
+    ];
+    let clients = clients.map(|(holder, arguments)| {
+        let machine = fixture.path(&holder.replace('/', " "));
+        copy(&fixture.path("tls/operator-eyes"), &machine);
+        let arguments = arguments.into_iter().map(str::to_owned).collect();
+        HttpsClient {
+            holder,
+            machine,
+            arguments,
+        }
+    });
+
+    for _ in 0..2 {
+        // A run that has ended before it printed its list.
+        Rotation::open(&fixture.path("tls")).unwrap().begin().unwrap();
+        for step in 1..=3 {
+            // The last step waits until the node has listed the new certificate of the client.
+            let plan = until("the step is done", async || {
+                let output = fixture.rotate("tls", "-o json").output()?;
+                anyhow::ensure!(output.status.success(), "{output:?}");
+                Ok(String::from_utf8(output.stdout)?)
+            })
+            .await;
+            assert_eq!(
+                serde_json::from_str::<serde_json::Value>(&plan).unwrap()["done"],
+                step
+            );
+            for client in &clients {
+                client.is_served(&fixture);
+                client.follow(&plan);
+                client.is_served(&fixture);
+            }
+        }
+        fs::remove_file(fixture.path("tls/ca-old.key")).unwrap();
+    }
 }
 
 /// A backup from before the change counts until the operator deletes the earlier authority.

@@ -13,7 +13,7 @@ use std::{
 
 use rivven_cluster::{Client, ClientConfig, NodeId, PeerAddr};
 use rivven_node::harness::{Harness, HarnessOptions, NodeProcess};
-use rivven_transport::identity::NodeIdentity;
+use rivven_transport::identity::{NodeIdentity, Rotation};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -255,7 +255,7 @@ async fn the_authority_of_a_cluster_in_use_is_replaced_without_a_failed_write() 
 
     // Step 1, interrupted between two files.
     fixture.interrupt("ca-new.key").await;
-    while fixture.done() < 1 {
+    while !Rotation::open(&fixture.ca()).unwrap().is_announced() {
         prints(&mut fixture.rotate(""));
     }
     writer.check().await;

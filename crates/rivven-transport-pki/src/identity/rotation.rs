@@ -11,6 +11,8 @@
 //!
 //! `ca-old.pem` keeps the certificates of earlier authorities, with which their backups are checked. If the other key
 //! is deleted before the change is finished, the authority of `ca.key` is the one that stays.
+//!
+//! The empty file `ca-new.announced` says that the operator was told to hand out `ca.pem` with both authorities.
 
 mod known;
 
@@ -42,6 +44,9 @@ pub const OLD_CA_KEY_FILE: &str = "ca-old.key";
 
 /// Certificates of earlier authorities, the latest ones, in the directory of the authority.
 pub const OLD_CA_FILE: &str = "ca-old.pem";
+
+/// Marker of [`Rotation::is_announced`].
+const ANNOUNCED_FILE: &str = "ca-new.announced";
 
 /// Maximum number of names in the directory.
 const MAX_NAMES: usize = 100_000;
@@ -143,6 +148,7 @@ impl Rotation {
     /// [`IdentityError`]. A repetition continues.
     pub fn begin(&mut self) -> Result<(), IdentityError> {
         if let (RotationStage::Idle, Some(old)) = (self.stage, &self.old) {
+            self.forget_announcement()?;
             let path = self.dir.join(NEW_CA_KEY_FILE);
             if !path.exists() {
                 let key = SigningKey::generate_of(old.key_kind())?;
@@ -159,6 +165,36 @@ impl Rotation {
             (self.stage, self.new) = (RotationStage::Begun, Some(new));
         }
         self.spread(&self.authorities)
+    }
+
+    /// Whether the operator was told to give the new `ca.pem` to the clients that use HTTPS.
+    ///
+    /// These clients need it before a member presents a certificate of the new authority. OpenSSL refuses the chain of
+    /// [`Self::certificate_for`], because the earlier authority has the path length 0.
+    #[must_use]
+    pub fn is_announced(&self) -> bool {
+        match self.stage {
+            RotationStage::Idle => false,
+            RotationStage::Begun => self.dir.join(ANNOUNCED_FILE).exists(),
+            RotationStage::Issued | RotationStage::Finished => true,
+        }
+    }
+
+    /// Records the fact of [`Self::is_announced`], if the change has just begun.
+    ///
+    /// # Errors
+    /// [`IdentityError::Unwritable`].
+    pub fn note_announced(&self) -> Result<(), IdentityError> {
+        if self.stage != RotationStage::Begun {
+            return Ok(());
+        }
+        let path = self.dir.join(ANNOUNCED_FILE);
+        FileMode::Public.replace(&path, "").map_err(unwritable(&path))
+    }
+
+    fn forget_announcement(&self) -> Result<(), IdentityError> {
+        let path = self.dir.join(ANNOUNCED_FILE);
+        rivven_disk::remove(&path).map_err(unwritable(&path))
     }
 
     /// Issues certificates of the new authority to all holders with a directory, except for revoked and expired ones.
@@ -184,8 +220,8 @@ impl Rotation {
 
     /// Certificate of the new authority for the holder of `earlier`, PEM; `None` if it has one.
     ///
-    /// It is followed by the certificate of the new authority from the earlier one, so that a peer accepts it which
-    /// knows only the earlier one.
+    /// It is followed by the certificate of the new authority from the earlier one, so that members and clients of
+    /// this project accept it while they know only the earlier one.
     ///
     /// # Errors
     /// [`IdentityError::BadRequest`] if no authority of this cluster has signed `earlier`.
@@ -240,6 +276,7 @@ impl Rotation {
             .map_err(unwritable(&old))?;
         rivven_disk::rename(&new, &key).map_err(unwritable(&key))?;
         self.stage = RotationStage::Issued;
+        self.forget_announcement()?;
         self.spread(&self.authorities)
     }
 

@@ -65,6 +65,7 @@ pub(crate) fn run(args: &RotateArgs, out: &mut Output) -> Result<(), Failure> {
 fn without_cluster(rotation: &mut Rotation, failure: &Failure, out: &mut Output) -> Result<(), Failure> {
     match rotation.stage() {
         RotationStage::Idle => rotation.begin()?,
+        RotationStage::Begun if !rotation.is_announced() => rotation.begin()?,
         RotationStage::Begun => {
             rotation.begin()?;
             rotation.issue(|_| false)?;
@@ -78,7 +79,7 @@ fn without_cluster(rotation: &mut Rotation, failure: &Failure, out: &mut Output)
         rotation.dir().display()
     ));
     show(rotation, &by_hand(rotation), out);
-    Ok(())
+    Ok(rotation.note_announced()?)
 }
 
 /// Running cluster, and its latest answers.
@@ -122,6 +123,9 @@ impl Cluster {
             self.step(rotation, args.force, out).await?;
         }
         show(rotation, &self.waiting(rotation), out);
+        if !args.plan {
+            rotation.note_announced()?;
+        }
         if self.survey.failed.is_empty() {
             return Ok(());
         }
@@ -136,11 +140,14 @@ impl Cluster {
     /// Does the next step, or what an earlier one left open.
     async fn step(&mut self, rotation: &mut Rotation, force: bool, out: &mut Output) -> Result<(), Failure> {
         match rotation.stage() {
-            RotationStage::Idle => {
+            RotationStage::Begun if rotation.is_announced() => {
+                self.replace_certificates(rotation, force, out).await
+            }
+            // A first step that was interrupted has not printed its list.
+            RotationStage::Idle | RotationStage::Begun => {
                 rotation.begin()?;
                 self.update(rotation, false).await
             }
-            RotationStage::Begun => self.replace_certificates(rotation, force, out).await,
             RotationStage::Issued => self.finish(rotation, force, out).await,
             RotationStage::Finished => {
                 // An earlier run finished the files while the cluster did not answer.

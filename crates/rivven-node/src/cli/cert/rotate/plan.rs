@@ -1,6 +1,6 @@
 //! Steps of the change and holders that still need something, as a table or as JSON.
 
-use rivven_transport::identity::{OLD_CA_FILE, OLD_CA_KEY_FILE, Rotation, RotationStage};
+use rivven_transport::identity::{CA_FILE, OLD_CA_FILE, OLD_CA_KEY_FILE, Rotation, RotationStage};
 use serde::Serialize;
 
 use super::waiting::{CUT_OFF, Waiting};
@@ -85,12 +85,14 @@ pub(super) fn show(rotation: &Rotation, waiting: &[Waiting], out: &mut Output) {
     }
     let is_complete = waiting.iter().all(|waiting| waiting.before == CUT_OFF);
     if is_complete && rotation.stage() == RotationStage::Finished {
-        let [key, earlier] = [OLD_CA_KEY_FILE, OLD_CA_FILE].map(|name| rotation.dir().join(name));
+        let [key, earlier, new] =
+            [OLD_CA_KEY_FILE, OLD_CA_FILE, CA_FILE].map(|name| rotation.dir().join(name));
         out.line(format_args!(
             "\nthe change is complete; delete {} and all copies of that key. If it was stolen, delete {} too: backups from \
-             before the change then no longer count as authentic",
+             before the change then no longer count as authentic. Give {} to the clients that still trust both authorities",
             key.display(),
-            earlier.display()
+            earlier.display(),
+            new.display()
         ));
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use data_encoding::HEXLOWER;
-use rivven_admin::{AuthoritiesBody, CertificatesBody, MemberAuthoritiesBody};
+use rivven_admin::{AuthoritiesBody, CertificatesBody, MemberAuthoritiesBody, TokensBody};
 use rivven_cluster::NodeId;
 use rivven_transport::identity::{CertificateRecord, Rotation};
 
@@ -14,6 +14,8 @@ use crate::client::{AdminClient, ClientError};
 pub(super) struct Survey {
     pub(super) members: Vec<MemberAuthoritiesBody>,
     pub(super) certificates: CertificatesBody,
+    /// Names of the valid tokens.
+    pub(super) tokens: Vec<String>,
     /// Certificate that this command uses.
     pub(super) own: Option<CertificateRecord>,
     /// Errors of members that this run could not change.
@@ -26,7 +28,10 @@ impl Survey {
         own: Option<CertificateRecord>,
     ) -> Result<Self, ClientError> {
         let AuthoritiesBody { members } = client.authorities().await?;
+        let TokensBody { tokens } = client.tokens().await?;
+        let valid = tokens.into_iter().filter(|token| token.state == "valid");
         Ok(Self {
+            tokens: valid.map(|token| token.name).collect(),
             members,
             certificates: client.certificates().await?,
             own,

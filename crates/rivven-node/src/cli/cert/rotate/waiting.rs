@@ -8,7 +8,7 @@ use std::{
 use data_encoding::HEXLOWER;
 use rivven_admin::MemberAuthoritiesBody;
 use rivven_transport::identity::{
-    CA_KEY_FILE, CertificateRecord, Holder, OLD_CA_FILE, Rotation, RotationStage, Subject,
+    CA_FILE, CA_KEY_FILE, CertificateRecord, Holder, OLD_CA_FILE, Rotation, RotationStage, Subject,
 };
 use rivven_types::internal::shell_option;
 use serde::Serialize;
@@ -32,6 +32,13 @@ pub(super) struct Waiting {
 /// Value of [`Waiting::before`] for clients and operators that `--force` has cut off.
 pub(super) const CUT_OFF: u8 = 5;
 
+/// Value of [`Waiting::before`] for holders that no step waits for, because no node sees which authorities they trust.
+const UNSEEN: u8 = 6;
+
+/// End of the instruction for a client or operator. Its new `ca.pem` lacks the earlier authority, so it refuses a member
+/// that still has a certificate of that one, or gets one from an issuer with the earlier key.
+const AFTER_MEMBERS: &str = "; first do what the list says for the nodes";
+
 /// Work that the next run of the command does by itself.
 const BY_ITSELF: &str = "nothing, this command updates it";
 
@@ -43,8 +50,40 @@ pub(super) fn waiting(rotation: &Rotation, survey: &Survey) -> Vec<Waiting> {
     let mut all: Vec<_> = members
         .flat_map(|found| member(rotation, survey, &directory, found))
         .collect();
-    all.extend(users(rotation, survey, &directory));
+    let mut users = users(rotation, survey, &directory);
+    if rotation.stage() == RotationStage::Issued && !all.is_empty() {
+        users
+            .iter_mut()
+            .for_each(|user| user.todo.push_str(AFTER_MEMBERS));
+    }
+    all.extend(users);
+    all.extend(without_certificate(rotation, &survey.tokens));
     all
+}
+
+/// Clients that verify the nodes and present no certificate: the holders of `tokens`, and all that the cluster cannot name.
+fn without_certificate(rotation: &Rotation, tokens: &[String]) -> Vec<Waiting> {
+    if rotation.stage() != RotationStage::Begun {
+        return Vec::new();
+    }
+    let holders = tokens.iter().map(|name| format!("token/{name}"));
+    let waits = |holder| Waiting {
+        holder,
+        state: "may trust the earlier authority only".to_owned(),
+        todo: trust_both(rotation),
+        before: UNSEEN,
+        is_member: false,
+    };
+    holders
+        .chain(["any other client".to_owned()])
+        .map(waits)
+        .collect()
+}
+
+/// Instruction for a client after the first step; see [`Rotation::is_announced`].
+fn trust_both(rotation: &Rotation) -> String {
+    let both = rotation.dir().join(CA_FILE);
+    format!("if it uses HTTPS, make it trust {} before step 2", both.display())
 }
 
 /// Lists all holders with a directory, for a change without an answer of the cluster.
@@ -57,9 +96,16 @@ pub(super) fn by_hand(rotation: &Rotation) -> Vec<Waiting> {
         is_member: false,
     };
     let directory = rotation.certificates().unwrap_or_default().into_iter();
+    let todo = |holder: &Holder| match rotation.stage() {
+        RotationStage::Issued if !holder.subject().is_member() => copy(rotation, holder) + AFTER_MEMBERS,
+        RotationStage::Idle | RotationStage::Begun | RotationStage::Issued | RotationStage::Finished => {
+            copy(rotation, holder)
+        }
+    };
     let mut all: Vec<_> = directory
-        .map(|record| waits(record.holder.to_string(), copy(rotation, &record.holder)))
+        .map(|record| waits(record.holder.to_string(), todo(&record.holder)))
         .collect();
+    all.extend(without_certificate(rotation, &[]));
     if rotation.stage() >= RotationStage::Issued {
         let key = rotation.dir().join(CA_KEY_FILE);
         let todo = format!("copy {} to members that issue certificates", key.display());
@@ -200,8 +246,9 @@ fn user(holder: &Holder, is_unseen: bool, rotation: &Rotation) -> Waiting {
         ("presents a certificate of the earlier authority", "")
     };
     let todo = match rotation.stage() {
-        RotationStage::Idle | RotationStage::Begun => "nothing before step 2 is done".to_owned(),
-        _ => copy(rotation, holder) + connect,
+        RotationStage::Idle => "nothing before step 1 is done".to_owned(),
+        RotationStage::Begun => trust_both(rotation),
+        RotationStage::Issued | RotationStage::Finished => copy(rotation, holder) + connect,
     };
     Waiting {
         holder: holder.to_string(),

@@ -54,6 +54,7 @@ fn answers(members: Vec<MemberAuthoritiesBody>) -> Survey {
             certificates: vec![client("earlier")],
             revocations: Vec::new(),
         },
+        tokens: vec!["grafana".into()],
         own: None,
         failed: BTreeMap::new(),
     }
@@ -91,7 +92,9 @@ fn each_holder_that_is_not_up_to_date_has_its_own_remedy() {
         "node/2 … read-only … before step 2",
         "node/3 … earlier release … --force",
         "node/4 … does not answer … member remove 4",
-        "client/shop … earlier authority … before step 2",
+        "client/shop … earlier authority … HTTPS … ca/ca.pem before step 2",
+        "token/grafana … HTTPS … ca/ca.pem before step 2",
+        "any other client … HTTPS … ca/ca.pem before step 2",
     ];
     check(&rotation, &survey, &expected);
 
@@ -108,7 +111,7 @@ fn each_holder_that_is_not_up_to_date_has_its_own_remedy() {
     survey.members = vec![issuer];
     let expected = [
         "node/1 … earlier key … /etc/ca.key",
-        "client/shop … cert issue --ca",
+        "client/shop … cert issue --ca … first do what the list says for the nodes",
     ];
     check(&rotation, &survey, &expected);
     survey.members.clear();
