@@ -10,6 +10,7 @@ mod check;
 #[cfg(test)]
 mod company_tests;
 pub(crate) mod credentials;
+mod earlier_rights;
 mod error;
 pub(crate) mod expiry;
 mod explain;
@@ -334,7 +335,11 @@ impl NodeIdentity {
     /// # Errors
     /// [`IdentityError`] as of [`Self::load`]; `OtherNode` if the certificate has another name.
     pub fn with_certificate(&self, certificate: &str) -> Result<Self, IdentityError> {
-        let key = Arc::clone(&self.0.key);
+        self.with_pair(certificate, Arc::clone(&self.0.key))
+    }
+
+    /// Same name and authorities with a certificate, PEM, for `key`.
+    fn with_pair(&self, certificate: &str, key: Arc<PrivateKey>) -> Result<Self, IdentityError> {
         let anchors = (self.0.anchors.clone(), Arc::clone(&self.0.anchors_pem));
         let renewed = Self::check(
             anchors,

@@ -92,7 +92,7 @@ impl Fixture {
         for file in ["ca.pem", "ca.key"] {
             fs::copy(self.ca().join(file), thief.join(file)).unwrap();
         }
-        prints(program(["cert", "issue", "--operator", "ann", "--ca"]).arg(&thief));
+        prints(program(["cert", "issue", "--operator=ann", "--role=admin", "--ca"]).arg(&thief));
         let forged = thief.join("operator-ann");
         prints(self.command("member list").env("RIVVEN_TLS_DIR", &forged));
         forged

@@ -20,6 +20,7 @@ use super::{
     check::MAX_CERTIFICATES,
     explain::{constraint_fault, violates_constraints},
     files::{CA_FILE, CA_KEY_FILE, Files, private_key, read_key},
+    holder::access_of,
     name::{self, COMMON_NAME},
     request::{ProvenKey, issue_error},
     validity::{LATEST, Validity},
@@ -273,7 +274,7 @@ impl CertificateAuthority {
     ) -> Result<IssuedIdentity, IdentityError> {
         let key = SigningKey::generate_of(self.key.kind())?;
         Ok(IssuedIdentity {
-            certificate_pem: self.sign(&key, &name.into(), validity)?,
+            certificate_pem: self.sign(&key, &name.into(), validity, None)?,
             key_pem: key.to_pem(),
         })
     }
@@ -291,27 +292,34 @@ impl CertificateAuthority {
         name: impl Into<CertificateName>,
         validity: Validity,
     ) -> Result<String, IdentityError> {
-        self.sign(&ProvenKey::read(request)?, &name.into(), validity)
+        self.sign(&ProvenKey::read(request)?, &name.into(), validity, None)
     }
 
-    /// Signs a new certificate, PEM, for the key and name of `identity`, valid for one year.
+    /// Signs a new certificate, PEM, for the key and name of `identity`, valid for one year. Role and keys stay too,
+    /// unless this authority was given any.
     ///
     /// # Errors
     /// As [`Self::sign_request`].
     pub fn renew(&self, identity: &NodeIdentity) -> Result<String, IdentityError> {
-        let name = identity.name().clone();
-        self.sign_request(&identity.request()?, name, Validity::from_now(NODE_LIFE))
+        let name = identity.name();
+        let is_named = self.role.is_some() || !self.grants.list().is_empty();
+        let leaf = identity.0.chain.first().filter(|_| !is_named);
+        let earlier = leaf.and_then(|leaf| access_of(&name.subject, leaf));
+        let key = ProvenKey::read(&identity.request()?)?;
+        self.sign(&key, name, Validity::from_now(NODE_LIFE), earlier.as_ref())
     }
 
+    /// Signs a certificate with `access`, or else with the role and the keys of this authority.
     fn sign(
         &self,
         key: &impl PublicKeyData,
         name: &CertificateName,
         validity: Validity,
+        access: Option<&Access>,
     ) -> Result<String, IdentityError> {
         let common = DnValue::Utf8String(format!("rivven {}", name.subject));
         let mut params = params(common, &self.template.render(name), validity)?;
-        for uri in self.access_uris(&name.subject) {
+        for uri in self.access_uris(&name.subject, access) {
             let uri = uri.try_into().map_err(issue_error)?;
             params.subject_alt_names.push(SanType::URI(uri));
         }
@@ -356,10 +364,17 @@ impl CertificateAuthority {
     }
 
     /// URIs that state role and keys of `subject`, unless they are the usual ones.
-    fn access_uris(&self, subject: &Subject) -> Vec<String> {
-        let role = self.role.and_then(|role| Access::role_uri(subject, role));
+    fn access_uris(&self, subject: &Subject, access: Option<&Access>) -> Vec<String> {
+        let (role, grants) = match access {
+            Some(access) => (Some(access.role()), access.keys()),
+            None => (self.role, Some(&self.grants)),
+        };
+        let role = role.and_then(|role| Access::role_uri(subject, role));
         let is_restricted = role.is_some() || matches!(subject, Subject::Client(_));
-        let grants = self.grants.list().iter().filter(|_| is_restricted);
+        let grants = grants
+            .into_iter()
+            .flat_map(KeyGrants::list)
+            .filter(|_| is_restricted);
         role.into_iter().chain(grants.map(ToString::to_string)).collect()
     }
 

@@ -254,6 +254,15 @@ pub enum IdentityError {
         /// Description of the fault.
         cause: &'static str,
     },
+    /// No rights were named for a client or operator, and the authority's directory cannot tell which ones it had. Nothing
+    /// was written.
+    #[error(
+        "this directory cannot tell which rights {holder} had so far; name them with --role, --read and --write"
+    )]
+    RightsUnknown {
+        /// Holder of the certificate.
+        holder: super::Holder,
+    },
     /// The operating system gave no randomness. Nothing was written.
     #[error(transparent)]
     Entropy(#[from] rivven_crypto::EntropyError),
@@ -317,6 +326,7 @@ impl IdentityError {
             Self::Issue { .. } => "identity-issue-failed",
             Self::BadRequest { .. } => "bad-certificate-request",
             Self::TrustRefused { .. } => "trust-refused",
+            Self::RightsUnknown { .. } => "rights-unknown",
             Self::Entropy(_) => "no-entropy",
         }
     }

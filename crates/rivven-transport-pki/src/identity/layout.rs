@@ -13,10 +13,10 @@ use super::{
     NodeIdentity, SanTemplate, Subject, Validity,
     authority::NODE_LIFE,
     check::{self, VerifyOptions},
+    earlier_rights::{self, EarlierRights},
     files::{
         CA_FILE, CA_KEY_FILE, CERT_FILE, Files, GOSSIP_KEY_FILE, KEY_FILE, private_key, read_key, read_text,
     },
-    holder::access_of,
     permit::{FoundingPermit, PERMIT_FILE},
     request,
     x509::Certificate,
@@ -75,6 +75,7 @@ pub fn write_cluster_with(
     create_dir(out)?;
     create(out, CA_KEY_FILE, &authority.key_pem(), FileMode::Secret)?;
     create(out, CA_FILE, authority.cert_pem(), FileMode::Public)?;
+    earlier_rights::begin(out)?;
     for node in nodes {
         let dir = out.join(node_dir_name(*node));
         let issued = authority.issue(*node)?;
@@ -118,10 +119,11 @@ pub fn issue_node_with(out: &Path, node: NodeId, template: &SanTemplate) -> Resu
     issue_to(out, &Subject::Node(node), template)
 }
 
-/// [`issue_node_with`] for any subject. Directories of operators and clients contain no gossip key.
+/// [`issue_node_with`] for any subject. Directories of operators and clients contain no gossip key. They keep the
+/// rights of their earlier certificate, even if their directory was deleted.
 ///
 /// # Errors
-/// As [`issue_node_with`].
+/// As [`issue_node_with`]; `RightsUnknown` if `out` cannot tell whether the holder had a certificate.
 pub fn issue_to(out: &Path, subject: &Subject, template: &SanTemplate) -> Result<Issued, IdentityError> {
     issue(out, subject, template, AccessChange::default())
 }
@@ -132,7 +134,7 @@ pub struct AccessChange {
     /// Role. Default: that of the earlier certificate, or [`AccessRole::Admin`] for an operator and
     /// [`AccessRole::Client`] for a client.
     pub role: Option<AccessRole>,
-    /// Granted keys. Default: those of the earlier certificate, unless the role is given.
+    /// Granted keys. Default: those of the earlier certificate, unless a role other than [`AccessRole::Client`] is given.
     pub keys: Option<KeyGrants>,
 }
 
@@ -180,10 +182,23 @@ fn issue(
     let ca_key = out.join(CA_KEY_FILE);
     let ca_pem = read_text(&ca)?;
     let authority = CertificateAuthority::load(&ca_pem, &ca, &ca_key)?.with_template(template.clone());
-    let dir = out.join(subject_dir_name(subject));
+    let name = subject_dir_name(subject);
+    let dir = out.join(&name);
     let files = Files::in_dir(&dir);
+    check_template(&files, template)?;
+    let earlier = match EarlierRights::read(out, &name, subject, template) {
+        EarlierRights::Unknown if !subject.is_member() && access == AccessChange::default() => {
+            let holder = subject.clone().into();
+            return Err(IdentityError::RightsUnknown { holder });
+        }
+        EarlierRights::Unknown | EarlierRights::None => None,
+        EarlierRights::Known(earlier) => Some(earlier),
+    };
+    let authority = access.apply(authority, earlier);
     if files.key.exists() {
-        renew(&files, authority, subject, template, access)?;
+        let renewed = renew(&files, &authority, subject, template)?;
+        earlier_rights::keep(out, &name, subject, &renewed)?;
+        files.replace_certificate(&renewed)?;
         return Ok(Issued::Renewed);
     }
     let gossip = subject
@@ -191,7 +206,8 @@ fn issue(
         .then(|| any_gossip_key(out))
         .transpose()?
         .flatten();
-    let issued = access.apply(authority, None).issue_to(subject)?;
+    let issued = authority.issue_to(subject)?;
+    earlier_rights::keep(out, &name, subject, issued.cert_pem())?;
     create_dir(&dir)?;
     create(&dir, CA_FILE, &ca_pem, FileMode::Public)?;
     create(&dir, CERT_FILE, issued.cert_pem(), FileMode::Public)?;
@@ -206,7 +222,9 @@ impl AccessChange {
     /// Lets `authority` issue a certificate with these permissions, and otherwise with `earlier` ones.
     fn apply(self, authority: CertificateAuthority, earlier: Option<Access>) -> CertificateAuthority {
         let earlier_keys = earlier.as_ref().and_then(Access::keys).cloned();
-        let keys = self.keys.or(earlier_keys.filter(|_| self.role.is_none()));
+        // A client without grants may use all keys, so dropping them would widen its rights.
+        let keeps_keys = matches!(self.role, None | Some(AccessRole::Client));
+        let keys = self.keys.or(earlier_keys.filter(|_| keeps_keys));
         let role = self.role.or(earlier.map(|earlier| earlier.role()));
         let authority = authority.with_key_grants(keys.unwrap_or_default());
         match role {
@@ -216,32 +234,39 @@ impl AccessChange {
     }
 }
 
-/// Issues a certificate for the existing key in `files`, whether the old certificate is expired, not yet
+/// Certificates in the holder's file; none if it is missing or damaged.
+fn earlier_chain(files: &Files) -> Vec<CertificateDer<'static>> {
+    let chain = files
+        .read_certificate()
+        .and_then(|text| check::certificates(&text, &files.certificate));
+    chain.unwrap_or_default()
+}
+
+/// Refuses to replace a certificate whose name follows another template.
+fn check_template(files: &Files, template: &SanTemplate) -> Result<(), IdentityError> {
+    let chain = earlier_chain(files);
+    if !chain.is_empty() && chain.iter().all(|der| template.name_of(der).is_err()) {
+        return Err(files.wrong_template());
+    }
+    Ok(())
+}
+
+/// Issues a certificate, PEM, for the existing key in `files`, whether the old certificate is expired, not yet
 /// valid or damaged.
 ///
 /// That of an operator or client keeps the date of the earlier one, so that a revocation of its holder also covers keys
 /// that no member has seen. Members renew their certificates by the length of their life, and their keys are known.
 fn renew(
     files: &Files,
-    authority: CertificateAuthority,
+    authority: &CertificateAuthority,
     subject: &Subject,
     template: &SanTemplate,
-    access: AccessChange,
-) -> Result<(), IdentityError> {
+) -> Result<String, IdentityError> {
     let provider = Provider::default();
     let ca = read_text(&files.ca)?;
     let key = read_key(&files.key)?;
-    let earlier = files.read_certificate().ok();
-    let earlier = earlier.and_then(|text| check::certificates(&text, &files.certificate).ok());
-    if earlier
-        .as_ref()
-        .is_some_and(|chain| chain.iter().all(|der| template.name_of(der).is_err()))
-    {
-        return Err(files.wrong_template());
-    }
-    let mut chain = earlier.iter().flatten();
-    let leaf = chain.find(|der| template.name_of(der).is_ok());
-    let authority = access.apply(authority, leaf.and_then(|leaf| access_of(subject, leaf)));
+    let earlier = earlier_chain(files);
+    let leaf = earlier.iter().find(|der| template.name_of(der).is_ok());
     let name = CertificateName {
         cluster: authority.cluster(),
         subject: subject.clone(),
@@ -257,7 +282,7 @@ fn renew(
     // Verified before it is written: an invalid certificate file would prevent the next start.
     let options = VerifyOptions::of(template, &provider);
     NodeIdentity::assemble([&ca, &renewed, &key], files, options, None)?;
-    files.replace_certificate(&renewed)
+    Ok(renewed)
 }
 
 /// Beginning of the validity of `certificate`, if it is for `key`.

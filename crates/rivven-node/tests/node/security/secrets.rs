@@ -58,7 +58,7 @@ impl Fixture {
         }
         assert_eq!(what, "to impersonate any node, client or operator");
         let thief = self.copy_authority("stolen");
-        prints(program(["cert", "issue", "--operator", "ann", "--ca"]).arg(&thief));
+        prints(program(["cert", "issue", "--operator=ann", "--role=admin", "--ca"]).arg(&thief));
         let operator = Credential::Certificate(thief.join("operator-ann"));
         assert_eq!(self.refusal(&operator, "cert list"), None);
 
@@ -176,7 +176,7 @@ impl Fixture {
                 assert_eq!(self.leaders().await, before);
                 // A certificate is needed for the rest, and the key is of no help to get one.
                 let forged = self.forge_authority("gossip").await;
-                prints(program(["cert", "issue", "--operator", "ann", "--ca"]).arg(&forged));
+                prints(program(["cert", "issue", "--operator=ann", "--role=admin", "--ca"]).arg(&forged));
                 let operator = Credential::Certificate(forged.join("operator-ann"));
                 let refused = self.refusal(&operator, "status");
                 assert_eq!(refused.as_deref(), Some("node-unreachable"));
