@@ -7,10 +7,11 @@
 
 pub(crate) mod due;
 pub(crate) mod issuance;
+pub(crate) mod replaced_key;
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use rivven_crypto::random_bytes;
+use rivven_crypto::{SigningKey, random_bytes};
 use rivven_transport_rpc::{
     CallCtx, CallError, Caller, Class, Method, Rejection, Router, TaskGroup, Transport, internal::failures,
 };
@@ -22,12 +23,13 @@ use tracing::{debug, info, warn};
 
 use crate::{
     identity::{
-        CertificateAuthority, CertificateName, IdentityError, IdentityWatch, MAX_REQUEST, Role, Roles,
-        Subject, Validity,
+        CertificateAuthority, CertificateName, CertificateRecord, IdentityError, IdentityWatch, MAX_REQUEST,
+        Role, Roles, Subject, Validity, request,
     },
     join::{Admission, Join, TokenId, TokenLedger},
 };
 use due::{RECHECK, attempt_at, now};
+use replaced_key::{RENEWS_WITH, is_replaced};
 
 pub use due::{remind_at, renew_at};
 pub use issuance::Issuance;
@@ -39,7 +41,7 @@ const LOG_TARGET: &str = "rivven_transport::issuer";
 pub const ONLINE_LIFE: Duration = Duration::from_hours(30 * 24);
 
 /// Time after expiry in which a certificate can still be renewed: one year. A cluster may be stopped for
-/// months, but the key in an old backup must not stay useful forever.
+/// months.
 pub const RENEWABLE_FOR: Duration = Duration::from_hours(365 * 24);
 
 /// Timeout of one renewal call.
@@ -94,6 +96,7 @@ pub struct Issuer {
     life: Duration,
     admission: Option<Admission>,
     renews: Option<Box<dyn Fn(NodeId) -> bool + Send + Sync>>,
+    seen: Option<Box<replaced_key::Seen>>,
     observe: Option<Box<issuance::Observe>>,
 }
 
@@ -116,6 +119,7 @@ impl Issuer {
             life: ONLINE_LIFE,
             admission: None,
             renews: None,
+            seen: None,
             observe: None,
         }
     }
@@ -124,6 +128,17 @@ impl Issuer {
     #[must_use]
     pub fn renew_only(mut self, renews: impl Fn(NodeId) -> bool + Send + Sync + 'static) -> Self {
         self.renews = Some(Box::new(renews));
+        self
+    }
+
+    /// Refuses a member that calls with an earlier key than in its latest certificate. `seen` lists the certificates that
+    /// members have presented, such as [`Transport::presented`].
+    #[must_use]
+    pub fn refuse_replaced_keys(
+        mut self,
+        seen: impl Fn() -> Vec<CertificateRecord> + Send + Sync + 'static,
+    ) -> Self {
+        self.seen = Some(Box::new(seen));
         self
     }
 
@@ -224,6 +239,15 @@ impl Issuer {
         if self.renews.as_ref().is_some_and(|renews| !renews(node)) {
             let text = format!("node {node} is not a member, and only certificates of members are renewed");
             return Err(Rejection::new("not-a-member", text));
+        }
+        if let (Some(seen), Ok(presented)) = (&self.seen, RENEWS_WITH.try_with(Arc::clone))
+            && is_replaced(&presented, &seen(), now().as_secs())
+        {
+            let text = format!(
+                "node {node} has a newer key, so the caller is an old copy of it; if the copy is to replace that node, \
+                 give it new files with `rivven-node cert issue` or a join token"
+            );
+            return Err(Rejection::new("key-replaced", text));
         }
         let name = CertificateName {
             cluster: self.authority.cluster(),
@@ -341,8 +365,8 @@ impl Renewer {
         }
     }
 
-    /// Renews the certificate immediately. The key stays, so only one file changes, and certificate and key
-    /// match even after a crash.
+    /// Renews the certificate immediately. It gets a new key, so that earlier copies of the files become useless. The key
+    /// stays if a new one cannot be stored.
     ///
     /// If an operator has replaced the files in the meantime, those are loaded and the renewed certificate is
     /// discarded.
@@ -351,24 +375,34 @@ impl Renewer {
     /// [`RenewError`].
     pub async fn renew(&self) -> Result<(), RenewError> {
         let current = self.identity.current();
-        let asked = RenewRequest {
-            request: current.request()?,
+        if let Some(key) = on_other_thread(move || current.next_key()).await? {
+            match self.renew_with(Some(key)).await {
+                Err(RenewError::Unusable(IdentityError::Unwritable { .. })) => {}
+                renewed => return renewed,
+            }
+        }
+        self.renew_with(None).await
+    }
+
+    /// Obtains and installs a certificate for `key`, or else for the present key.
+    async fn renew_with(&self, key: Option<SigningKey>) -> Result<(), RenewError> {
+        let request = match &key {
+            Some(key) => request::make(key)?,
+            None => self.identity.current().request()?,
         };
+        let asked = RenewRequest { request };
         let issuers = (self.issuers)();
         let mut failure = (!issuers.is_empty()).then_some(RenewError::NobodyIssues);
         for node in issuers {
             let ctx = CallCtx::timeout(ATTEMPT);
             match self.transport.call::<Renew>(node, &asked, ctx).await {
                 Ok(answer) => {
-                    // On another thread, since the disk may hang.
                     let identity = self.identity.clone();
-                    let installed =
-                        TaskGroup::current().blocking(move || identity.install(&answer.certificate));
-                    let stopped = |_| RenewError::NoIssuer {
-                        node,
-                        source: failures::shut_down(),
+                    let install = move || match key {
+                        Some(key) => identity.install_with_key(&answer.certificate, &key),
+                        None => identity.install(&answer.certificate),
                     };
-                    return Ok(installed.await.map_err(stopped)??);
+                    return on_other_thread(install).await;
                 }
                 Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => {}
                 Err(source) => failure = Some(RenewError::NoIssuer { node, source }),
@@ -381,4 +415,15 @@ impl Renewer {
             },
         }))
     }
+}
+
+/// Runs `work` on another thread, since the disk may hang.
+async fn on_other_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, IdentityError> + Send + 'static,
+) -> Result<T, RenewError> {
+    let stopped = |_| RenewError::NoIssuer {
+        node: 0,
+        source: failures::shut_down(),
+    };
+    Ok(TaskGroup::current().blocking(work).await.map_err(stopped)??)
 }

@@ -13,8 +13,8 @@ use rivven_cluster::NodeId;
 use rivven_transport::{
     KeyKind,
     identity::{
-        AccessChange, AccessRole, CA_KEY_FILE, CERT_FILE, Issued, KeyGrant, KeyGrants, SanTemplate, Subject,
-        issue_with_access, node_dir_name, subject_dir_name, write_cluster_with,
+        AccessChange, AccessRole, CA_KEY_FILE, CERT_FILE, Issued, KEY_FILE, KeyGrant, KeyGrants, SanTemplate,
+        Subject, issue_with_access, node_dir_name, subject_dir_name, write_cluster_with,
     },
 };
 
@@ -63,15 +63,15 @@ pub(crate) enum CertCommand {
         holder: HolderArgs,
         /// Role of an operator or client: client, viewer, manager or admin. `token create --help` explains the roles.
         ///
-        /// By default, a renewal keeps the earlier role. A new operator gets the role admin, and a new client the role
-        /// client.
+        /// By default, a holder keeps its earlier role. A new operator gets the role admin, and a new client the role
+        /// client. In a directory that `cert init` did not write, name the role or the prefixes.
         #[arg(long, value_name = "ROLE", conflicts_with = "node")]
         role: Option<AccessRole>,
         /// Let the holder read keys with this prefix, or all keys with `*`. Can be repeated.
         ///
         /// With --read or --write, the holder may use only the keys that these options name. Without them, the role
-        /// client may use all keys, and the roles viewer and manager may use none. A renewal without --read, --write
-        /// and --role keeps the earlier prefixes.
+        /// client may use all keys, and the roles viewer and manager may use none. Without them, a holder also keeps
+        /// its earlier prefixes, unless --role names a role other than client.
         #[arg(long, value_name = "PREFIX", value_parser = key_prefix, conflicts_with = "node")]
         read: Vec<String>,
         /// Let the holder read and change keys with this prefix, or all keys with `*`. Can be repeated.
@@ -250,6 +250,11 @@ fn issue(
         "is_renewed": matches!(issued, Issued::Renewed),
     }));
     match issued {
+        // An issuer may have given the node another key.
+        Issued::Renewed if holder.is_member() => out.line(format_args!(
+            "{holder}: replace its {CERT_FILE} and {KEY_FILE} with those in {}; a running node reads the new files by itself",
+            dir.display()
+        )),
         Issued::Renewed => out.line(format_args!(
             "{holder}: replace its {CERT_FILE} with {}; a running process reads the new file by itself",
             dir.join(CERT_FILE).display()

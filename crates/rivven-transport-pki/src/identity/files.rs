@@ -8,9 +8,10 @@ use std::{
 
 use rivven_crypto::{PrivateKey, PrivateKeyError, Provider};
 use rivven_transport_seal::internal::{FileMode, ReadError};
+use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use zeroize::Zeroizing;
 
-use super::IdentityError;
+use super::{IdentityError, x509::Certificate};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_transport::identity::files";
@@ -26,6 +27,9 @@ pub const CERT_FILE: &str = "node.pem";
 
 /// Private key of the certificate.
 pub const KEY_FILE: &str = "node.key";
+
+/// Private key that replaces [`KEY_FILE`], while the certificate is replaced too.
+const NEXT_KEY_FILE: &str = "node.key.next";
 
 /// Gossip key of the cluster.
 pub const GOSSIP_KEY_FILE: &str = "gossip.key";
@@ -54,7 +58,12 @@ impl Files {
             }
         };
         let certificate = find([CERT_FILE, "tls.crt"]);
-        let key = find([KEY_FILE, "tls.key"]);
+        let next = dir.join(NEXT_KEY_FILE);
+        let key = if next.exists() && is_key_of(&next, &certificate) {
+            next
+        } else {
+            find([KEY_FILE, "tls.key"])
+        };
         Self {
             ca: find([CA_FILE, "ca.crt"]),
             key: if !key.exists() && holds_key(&certificate) {
@@ -111,6 +120,32 @@ impl Files {
             path: path.clone(),
             source,
         })
+    }
+
+    /// Whether [`Self::replace_pair`] supports these files: the key has a file of its own, with a name of this project.
+    pub(super) fn has_own_key_file(&self) -> bool {
+        self.key.ends_with(KEY_FILE) || self.key.ends_with(NEXT_KEY_FILE)
+    }
+
+    /// Replaces certificate and private key, both PEM, so that [`Self::in_dir`] finds a matching pair at every moment.
+    ///
+    /// The key is written beside the earlier one, and comes into force with the replacement of the certificate.
+    pub(super) fn replace_pair(&self, certificate: &str, key: &str) -> Result<(), IdentityError> {
+        let [usual, next] = [KEY_FILE, NEXT_KEY_FILE].map(|name| self.key.with_file_name(name));
+        let unwritable = |source| IdentityError::Unwritable {
+            path: next.clone(),
+            source,
+        };
+        // An earlier replacement was interrupted, and its key is in use.
+        if self.key == next {
+            rivven_disk::rename(&next, &usual).map_err(unwritable)?;
+        }
+        FileMode::Secret.replace(&next, key).map_err(unwritable)?;
+        self.replace_certificate(certificate)?;
+        if let Err(error) = rivven_disk::rename(&next, &usual) {
+            tracing::warn!(target: LOG_TARGET, file = %next.display(), %error, "the key in use keeps this name until the next renewal");
+        }
+        Ok(())
     }
 
     /// Error for a certificate whose name does not follow the template.
@@ -192,6 +227,16 @@ fn read_error(path: &Path, error: ReadError, convert: &'static str) -> IdentityE
 
 /// End of a private key's PEM boundary, in every key format.
 const PRIVATE_KEY: &str = "PRIVATE KEY-----";
+
+/// Whether the file `certificate` has a certificate for the private key in the file `key`.
+fn is_key_of(key: &Path, certificate: &Path) -> bool {
+    let key = read_key(key).and_then(|text| private_key(&text, key, &Provider::default()));
+    let (Ok(key), Ok(text)) = (key, read_text(certificate)) else {
+        return false;
+    };
+    let mut chain = CertificateDer::pem_slice_iter(text.as_bytes()).flatten();
+    chain.any(|der| Certificate::read(&der).is_ok_and(|read| read.key.bytes == key.public_key()))
+}
 
 fn holds_key(certificate: &Path) -> bool {
     FileMode::Public

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use rivven_crypto::SigningKey;
 use rivven_transport_seal::internal::FileMode;
 use tracing::{info, warn};
 
 use super::{
     IdentityError, IdentityWatch, Inner, NodeIdentity,
     check::{self, VerifyOptions},
-    files::{CA_FILE, Files},
+    files::{CA_FILE, Files, private_key},
     trust_update::TrustUpdate,
 };
 use crate::identity::credentials::TlsCredentials as _;
@@ -36,6 +37,21 @@ impl NodeIdentity {
     #[must_use]
     pub fn is_writable(&self) -> bool {
         self.0.dir.as_deref().is_none_or(rivven_disk::is_writable)
+    }
+
+    /// Creates a key of the same kind for the next certificate. `None` if there is no file to store it in: the next start
+    /// would then begin with a replaced key.
+    pub(crate) fn next_key(&self) -> Result<Option<SigningKey>, IdentityError> {
+        let has_file = self.files().is_some_and(|files| files.has_own_key_file());
+        let present = self
+            .0
+            .key
+            .signing_key()
+            .ok()
+            .filter(|_| has_file && self.is_writable());
+        Ok(present
+            .map(|key| SigningKey::generate_of(key.kind()))
+            .transpose()?)
     }
 
     /// Same certificate with other trusted authorities, PEM.
@@ -92,6 +108,23 @@ impl IdentityWatch {
             earlier = authorities,
             "replaced the trusted authorities"
         );
+        Ok(())
+    }
+
+    /// Like [`Self::install`], for a certificate of `key`, which [`NodeIdentity::next_key`] has created. Both are used only
+    /// once they are on disk.
+    pub(crate) fn install_with_key(&self, certificate: &str, key: &SigningKey) -> Result<(), IdentityError> {
+        let current = self.current();
+        let files = current.files().unwrap_or_else(Files::default_names);
+        let key = key.to_pem();
+        let private = Arc::new(private_key(&key, &files.key, current.provider())?);
+        let renewed = current.with_pair(certificate, private)?;
+        if !current.is_stored()? {
+            return self.reload().map(drop);
+        }
+        files.replace_pair(certificate, &key)?;
+        self.replace(renewed)?;
+        info!(target: LOG_TARGET, node_id = current.node(), "this node's certificate is renewed");
         Ok(())
     }
 

@@ -144,6 +144,7 @@ async fn greet(
         subject: name.subject,
         expired,
         principal,
+        certificate: Arc::new(certified.record),
         own,
         control,
         admitted,

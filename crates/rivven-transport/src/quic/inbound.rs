@@ -20,7 +20,7 @@ use super::{
     shared::Shared,
     transfer::Receiving,
 };
-use crate::identity::{Access, NodeIdentity, Principal, Role, Subject};
+use crate::identity::{Access, CertificateRecord, NodeIdentity, Principal, Role, Subject};
 
 /// Inbound connection, after both hellos.
 pub(super) struct Inbound {
@@ -32,6 +32,8 @@ pub(super) struct Inbound {
     pub(super) expired: bool,
     /// The caller as sender of requests, unless it is a member.
     pub(super) principal: Option<Arc<Principal>>,
+    /// Certificate of the caller.
+    pub(super) certificate: Arc<CertificateRecord>,
     /// Identity of this node when it accepted the connection.
     pub(super) own: NodeIdentity,
     pub(super) control: control::Streams,
@@ -59,6 +61,7 @@ pub(super) async fn run(shared: Arc<Shared>, inbound: Inbound) {
         subject,
         expired,
         principal,
+        certificate,
         own,
         control,
         admitted: _admitted,
@@ -86,6 +89,7 @@ pub(super) async fn run(shared: Arc<Shared>, inbound: Inbound) {
         subject: &subject,
         expired,
         principal,
+        certificate,
         handlers: &handlers.0,
         streams: &streams.0,
     };
@@ -103,6 +107,7 @@ struct Served<'a> {
     subject: &'a Subject,
     expired: bool,
     principal: Option<Arc<Principal>>,
+    certificate: Arc<CertificateRecord>,
     /// Tasks that receive transfers, or run the handlers of a program.
     handlers: &'a TaskGroup,
     /// Tasks that serve the call streams.
@@ -151,7 +156,7 @@ impl Served<'_> {
             };
             let caller = (self.caller, self.role(), self.expired);
             let stream = ServedStream::new(self.shared, caller, class, self.handlers);
-            let stream = stream.sent_by(self.principal.clone());
+            let stream = stream.sent_by(self.principal.clone(), Arc::clone(&self.certificate));
             let serving = stream.run(self.connection.clone(), send, recv);
             self.streams.spawn(serving);
         }

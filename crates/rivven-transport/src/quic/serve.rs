@@ -12,8 +12,9 @@ use std::{
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use quinn::{VarInt, WriteError};
+use rivven_transport_pki::internal::RENEWS_WITH;
 use rivven_transport_rpc::{
-    CalledPartition, Caller, Class, MAX_CALL_TIME, PeerIdentity, Rejection, TaskGroup, TraceContext,
+    CalledPartition, Caller, Class, MAX_CALL_TIME, Method as _, PeerIdentity, Rejection, TaskGroup, TraceContext,
     admission::MemoryPermit,
     internal::{Dispatch as _, failures, max_frame},
 };
@@ -33,7 +34,8 @@ use super::{
     write::{Outbox, Outgoing},
 };
 use crate::{
-    identity::{Principal, Role},
+    identity::{CertificateRecord, Principal, Role},
+    issuer::Renew,
     limits::READ_CHUNKS,
 };
 
@@ -46,6 +48,8 @@ pub(super) struct ServedStream {
     expired: bool,
     /// The peer as sender of requests, unless it is a member.
     principal: Option<Arc<Principal>>,
+    /// Certificate of the peer.
+    certificate: Option<Arc<CertificateRecord>>,
     class: Class,
     /// Tasks for the handlers of a program.
     tasks: TaskGroup,
@@ -96,6 +100,7 @@ impl ServedStream {
             role,
             expired,
             principal: None,
+            certificate: None,
             class,
             tasks: tasks.clone(),
             limits: Arc::default(),
@@ -103,8 +108,16 @@ impl ServedStream {
     }
 
     /// Names the sender of the requests to their handlers.
-    pub(super) fn sent_by(self, principal: Option<Arc<Principal>>) -> Self {
-        Self { principal, ..self }
+    pub(super) fn sent_by(
+        self,
+        principal: Option<Arc<Principal>>,
+        certificate: Arc<CertificateRecord>,
+    ) -> Self {
+        Self {
+            principal,
+            certificate: Some(certificate),
+            ..self
+        }
     }
 
     /// Serves until the connection ends. Runs on the runtime of the handlers, and drops them when it is dropped.
@@ -297,6 +310,9 @@ impl ServedStream {
             Some(principal) => Arc::clone(principal).scope(handling).boxed(),
             None => handling.boxed(),
         };
+        if let Some(certificate) = self.certificate.as_ref().filter(|_| head.method == Renew::ID) {
+            handler = RENEWS_WITH.scope(Arc::clone(certificate), handler).boxed();
+        }
         if self.shared.router.may_compute(head.method) {
             handler = on_own_task(handler, self.tasks.clone()).boxed();
         }

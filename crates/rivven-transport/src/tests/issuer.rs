@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep};
 use crate::{
     CallCtx, CallError, Router, Transport,
     identity::{
-        CERT_FILE, CertificateAuthority, IdentityWatch, KEY_FILE, NodeIdentity, NodeName, SanTemplate,
-        Subject,
+        CA_FILE, CERT_FILE, CertificateAuthority, IdentityWatch, KEY_FILE, NodeIdentity, NodeName,
+        SanTemplate, Subject,
     },
     tests::{
         self, Events, authority, ctx, echo, from_issued, introduce, quic, warnings::Warnings, write_identity,
@@ -236,6 +236,57 @@ async fn a_renewed_certificate_names_the_caller_and_must_have_a_known_authority(
         renewer(&two, &[]).renew().await.unwrap_err().code(),
         "renewal-failed"
     );
+}
+
+#[tokio::test]
+async fn a_copy_of_a_member_cannot_renew_once_the_member_has_renewed() {
+    let ca = authority();
+    let mut due = Validity::from_now(Duration::from_hours(1));
+    due.not_before -= Duration::from_hours(2);
+    for validity in [due, ended(10)] {
+        let one = member(&ca, 1, Validity::from_now(Duration::from_hours(1)));
+        let two = member(&ca, 2, validity);
+        let image = tempfile::tempdir().unwrap();
+        for name in [CA_FILE, CERT_FILE, KEY_FILE] {
+            fs::copy(two.dir.path().join(name), image.path().join(name)).unwrap();
+        }
+        let copy =
+            NodeIdentity::load_for_renewal(image.path(), &SanTemplate::default(), &Provider::default());
+        let copy = copy.unwrap();
+        introduce_all(&[&one, &two]);
+        let transport = one.transport.clone();
+        let seen = move || Vec::from_iter(transport.presented().into_iter().map(|seen| seen.record));
+        reissue(&ca).refuse_replaced_keys(seen).serve(&one.router);
+        renewer(&two, &[1]).renew().await.unwrap();
+        let renewed = NodeIdentity::load(two.dir.path()).unwrap().record().unwrap();
+        assert_ne!(renewed.key, copy.record().unwrap().key);
+        let end = Instant::now() + Duration::from_secs(20);
+        while !one
+            .transport
+            .presented()
+            .iter()
+            .any(|seen| seen.record == renewed)
+        {
+            let greeted = greet(&two, 1, 2_000).await;
+            assert!(Instant::now() < end, "{greeted:?}");
+        }
+        // The member itself goes on renewing.
+        while let Err(error) = renewer(&two, &[1]).renew().await {
+            assert!(Instant::now() < end, "{error}");
+        }
+        two.transport.shutdown(Duration::ZERO).await;
+
+        let transport = tests::quic_at(copy.clone(), 2, &Events::default())
+            .start()
+            .unwrap();
+        introduce(&transport, &one.transport);
+        let asked = RenewRequest {
+            request: copy.request().unwrap(),
+        };
+        let error = transport.call::<Renew>(1, &asked, ctx(5_000)).await.unwrap_err();
+        assert_eq!(error.code(), "key-replaced", "{error}");
+        Issuer::stop(&one.router);
+    }
 }
 
 /// Simulates a read-only secret mounted by Kubernetes.

@@ -5,9 +5,10 @@ use std::{fs, path::Path};
 use rivven_transport_seal::internal::FileMode;
 
 use super::super::{
-    CA_FILE, CERT_FILE, CertificateAuthority, IdentityWatch, Issued, KEY_FILE, NodeIdentity, issue_node,
-    write_cluster,
+    CA_FILE, CA_KEY_FILE, CERT_FILE, CertificateAuthority, IdentityWatch, Issued, KEY_FILE, NodeIdentity,
+    issue_node, write_cluster,
 };
+use super::{Files, NEXT_KEY_FILE};
 use crate::identity::{credentials::TlsCredentials as _, watch::ReloadFiles as _};
 
 /// Writes a new version of a `kubernetes.io/tls` secret like a kubelet: into its own directory, to which a
@@ -119,4 +120,36 @@ fn a_renewed_certificate_in_memory_is_not_replaced_by_the_older_files() {
     assert!(!watch.current().is_stored().unwrap());
     watch.reload_if_changed();
     assert!(!watch.current().same_certificates(&renewed));
+}
+
+#[test]
+fn an_interrupted_change_of_the_key_leaves_a_matching_pair() {
+    let dir = tempfile::tempdir().unwrap();
+    write_cluster(dir.path(), &[1]).unwrap();
+    let own = dir.path().join("node-1");
+    let key = || NodeIdentity::load(&own).unwrap().record().unwrap().key;
+    let first = key();
+    let authority = NodeIdentity::load(&own)
+        .unwrap()
+        .authority(&dir.path().join(CA_KEY_FILE))
+        .unwrap();
+    let issued = authority.issue(1).unwrap();
+    FileMode::Secret
+        .replace(&own.join(NEXT_KEY_FILE), issued.key_pem())
+        .unwrap();
+    assert_eq!(key(), first);
+    fs::write(own.join(CERT_FILE), issued.cert_pem()).unwrap();
+    let second = key();
+    assert_ne!(second, first);
+
+    // The next change fails at the certificate, and must not overwrite the key in use.
+    let issued = authority.issue(1).unwrap();
+    let replace = || Files::in_dir(&own).replace_pair(issued.cert_pem(), issued.key_pem());
+    fs::create_dir_all(own.join("node.pem.new/in/the/way")).unwrap();
+    replace().unwrap_err();
+    assert_eq!(key(), second);
+    fs::remove_dir_all(own.join("node.pem.new")).unwrap();
+    replace().unwrap();
+    assert_ne!(key(), second);
+    assert!(!own.join(NEXT_KEY_FILE).exists());
 }

@@ -265,7 +265,16 @@ fn user(holder: &Holder, is_unseen: bool, rotation: &Rotation) -> Waiting {
 /// Instruction to replace the files of `holder` by hand.
 fn copy(rotation: &Rotation, holder: &Holder) -> String {
     if let Some(dir) = rotation.dir_of(holder.subject()) {
-        return format!("copy ca.pem and node.pem from {} to its machine", dir.display());
+        // An issuer may have given a member another key.
+        let key = if holder.subject().is_member() {
+            ", with node.key"
+        } else {
+            ""
+        };
+        return format!(
+            "copy ca.pem and node.pem from {} to its machine{key}",
+            dir.display()
+        );
     }
     let id = holder.to_string();
     let (role, name) = id.split_once('/').unwrap_or_default();
