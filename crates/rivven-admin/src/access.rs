@@ -5,4 +5,5 @@ pub(crate) mod check;
 pub(crate) mod founding;
 pub(crate) mod host_check;
 pub(crate) mod permission;
+pub(crate) mod proof;
 pub(crate) mod site_check;

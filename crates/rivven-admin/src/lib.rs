@@ -22,7 +22,10 @@ mod server;
 mod service;
 mod startup;
 
-pub use access::admin_token::{AdminToken, TOKEN_BYTES};
+pub use access::{
+    admin_token::{AdminToken, TOKEN_BYTES},
+    proof::{CHALLENGE_HEADER, PROOF_HEADER},
+};
 pub use api::*;
 pub use error::ErrorBody;
 pub use handlers::snapshot::MAX_BACKUPS;
@@ -49,6 +52,7 @@ pub mod internal {
     #[cfg(feature = "streams")]
     pub use crate::query::date::{checked_ms, date_ms};
     pub use crate::{
+        access::proof::Challenge,
         handlers::Raw,
         health::FAILED_CHECK_MARK,
         routing::{endpoint::Endpoint, endpoints},

@@ -35,7 +35,7 @@ use crate::{
         founding,
         host_check::{host_not_allowed, names_unknown_host},
         permission::Permission,
-        site_check,
+        proof, site_check,
     },
     audit::Audited,
     conditions::{self, Conditions},
@@ -59,7 +59,7 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// Settings of the admin API.
 #[derive(Clone, Debug)]
 pub struct AdminOptions {
-    /// Token that a request must present to change something or to read a backup.
+    /// Token of this node, which allows every request.
     pub token: AdminToken,
     /// Host names that a request without a credential may address, in addition to IP addresses and `localhost`:
     /// those of `advertise_address`.
@@ -89,8 +89,8 @@ impl AdminService {
             #[cfg(feature = "streams")]
             workers: crate::handlers::workers::Workers::new(cluster.tasks()),
             admission: cluster.router().admission().clone(),
+            access: AccessCheck::new(token, cluster.anonymous_access()),
             cluster,
-            access: AccessCheck::new(token),
             host_names,
             metrics,
             watches: watch::limit(max_watches),
@@ -114,7 +114,7 @@ impl AdminService {
         self
     }
 
-    /// Sets what requests without a token or certificate may do. Default: [`AnonymousAccess::Read`].
+    /// Sets what requests without a token or certificate may do. Default: the node's setting `admin.anonymous`.
     #[must_use]
     pub fn with_anonymous_access(self, access: AnonymousAccess) -> Self {
         self.0.access.allow_anonymous(access);
@@ -129,9 +129,6 @@ impl AdminService {
     /// Serves on `listener` until `stop` resolves, then completes pending requests. Accepts plain HTTP, and TLS from
     /// clients that begin with it.
     pub async fn serve(self, listener: TcpListener, stop: impl Future<Output = ()>) {
-        if self.0.access.allows_anonymous_reads() {
-            self.0.cluster.note_anonymous_reads();
-        }
         server::serve(listener, Arc::new(self), ConnectionPolicy::ADMIN, stop).await;
     }
 
@@ -156,12 +153,18 @@ impl AdminService {
             .and_then(|value| value.to_str().ok());
         let trace = trace.and_then(TraceContext::from_traceparent);
         let is_head = *request.method() == Method::HEAD;
+        let challenge = request.headers().get(proof::CHALLENGE_HEADER).cloned();
         let answering = answer(&self.0, request);
         let answer = match trace {
             Some(trace) => trace.scope(answering).await,
             None => answering.await,
         };
-        let response = founding::named(&self.0.cluster, answer.unwrap_or_else(ApiError::into_response));
+        let mut response = founding::named(&self.0.cluster, answer.unwrap_or_else(ApiError::into_response));
+        if let Some(challenge) = challenge
+            && let Some(proof) = proof::answer(&self.0.cluster, &self.0.access, &challenge).await
+        {
+            response.headers_mut().insert(proof::PROOF_HEADER, proof);
+        }
         if is_head { without_body(response) } else { response }
     }
 }

@@ -19,7 +19,7 @@ use rivven_admin::{
     APPLIED_INDEX_HEADER, AdminOptions, AdminService, AdminToken, ErrorBody, GossipKeysBody, HealthService,
     ListingBody, MAX_BODY_BYTES, MetricsRecorder, SessionBody, TOKEN_BYTES,
 };
-use rivven_cluster::{Cluster, ClusterConfig};
+use rivven_cluster::{AnonymousAccess, Cluster, ClusterConfig};
 use serde::de::DeserializeOwned;
 
 #[path = "api/coordination.rs"]
@@ -53,9 +53,12 @@ struct Answer {
 }
 
 impl Api {
-    /// Starts a cluster and its API. Only one test may pass a recorder, because a process has only one.
+    /// Starts a cluster and its API, with open reads. Only one test may pass a recorder, because a process has only one.
     async fn start(metrics: Option<MetricsRecorder>) -> Self {
-        Self::start_with(metrics, |_| {}).await
+        Self::start_with(metrics, |config| {
+            config.api_access.anonymous = AnonymousAccess::Read
+        })
+        .await
     }
 
     async fn start_with(metrics: Option<MetricsRecorder>, configure: fn(&mut ClusterConfig)) -> Self {
@@ -503,4 +506,38 @@ async fn the_status_is_followed_as_events_until_the_node_has_stopped() {
         api.cluster.shutdown()
     );
     assert!(next.contains("\"phase\":\"stopped\""), "{next}");
+}
+
+#[tokio::test]
+async fn by_default_only_probes_and_metrics_need_no_credential() {
+    let api = Api::start_with(None, |_| {}).await;
+    let document: serde_json::Value = api.get("/v1/openapi.json").await;
+    let paths = document["paths"].as_object().unwrap();
+    assert!(paths.len() > 40, "{}", paths.len());
+    let mut served = Vec::new();
+    for (path, methods) in paths {
+        let segments = path
+            .split('/')
+            .map(|part| if part.starts_with('{') { "1" } else { part });
+        let uri = segments.collect::<Vec<_>>().join("/");
+        for method in methods
+            .as_object()
+            .unwrap()
+            .keys()
+            .filter(|key| *key != "parameters")
+        {
+            let request = Request::builder().method(&*method.to_uppercase()).uri(&uri);
+            let request = request
+                .header(header::HOST, "localhost")
+                .body(Full::<Bytes>::default());
+            if api.service.handle(request.unwrap()).await.status() != StatusCode::UNAUTHORIZED {
+                served.push(uri.clone());
+            }
+        }
+    }
+    served.sort();
+    assert_eq!(
+        served.join(" "),
+        "/ /livez /livez/1 /metrics /readyz /readyz/1 /v1/openapi.json"
+    );
 }

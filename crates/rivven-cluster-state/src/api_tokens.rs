@@ -198,6 +198,12 @@ impl ApiTokenRegistry {
         missing.map(|(hash, token)| (*hash, token.name.clone()))
     }
 
+    /// Hash of a token of `cluster` that begins with `prefix`, also of an expired one.
+    pub fn hash_with(&self, cluster: ClusterId, prefix: &[u8]) -> Option<ApiSecretHash> {
+        let found = self.tokens.keys().find(|hash| hash.starts_with(prefix));
+        found.copied().filter(|_| self.cluster == Some(cluster))
+    }
+
     /// Token of `cluster` with this hash, also an expired one.
     pub fn find(&self, cluster: ClusterId, hash: &ApiSecretHash) -> Option<&ApiToken> {
         self.tokens.get(hash).filter(|_| self.cluster == Some(cluster))

@@ -8,6 +8,7 @@ mod http;
 mod member;
 mod quic;
 mod requests;
+mod sent_token;
 mod snapshot;
 mod token;
 
@@ -33,6 +34,7 @@ use self::{
     exchange::{Answer, Ask, encode},
     http::{HttpBody, HttpServer},
     quic::{QuicBody, QuicServer},
+    sent_token::Token,
 };
 
 /// Default time limit of a request.
@@ -134,11 +136,12 @@ impl AdminClient {
         }
     }
 
-    /// Sends `token` with every request over HTTP.
+    /// Sends `token` with every request over plain HTTP, whoever listens at the address. That suits a node that the caller
+    /// has started itself; commands use [`Self::with_token_from`].
     #[must_use]
     pub fn with_token(mut self, token: impl Into<String>) -> Self {
         if let Server::Http(server) = &mut self.server {
-            server.token = Some(token.into());
+            server.set_token(Some(Token::Text(token.into())));
         }
         self
     }
@@ -147,6 +150,14 @@ impl AdminClient {
     pub(crate) fn with_mount(mut self, mount: Option<Mount>) -> Self {
         if let Server::Http(server) = &mut self.server {
             server.mount = mount.map(Into::into);
+        }
+        self
+    }
+
+    /// Sends a token from a file without TLS if `is_plain`, as a proxy before the node needs it.
+    pub(crate) const fn with_plain_http(mut self, is_plain: bool) -> Self {
+        if let Server::Http(server) = &mut self.server {
+            server.is_plain = is_plain;
         }
         self
     }

@@ -2,15 +2,21 @@
 
 use std::{fmt, io, sync::Arc, time::Duration};
 
+use rivven_crypto::Provider;
+use rivven_transport_pki::internal::record_of;
 use rivven_transport_rpc::{ByteStream, Router};
-use rustls_pki_types::ServerName;
+use rustls::{
+    SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::TlsConnector;
 
 use crate::{
-    identity::NodeIdentity,
+    identity::{KeyHash, NodeIdentity, Subject},
     quic::{
         config::{HTTP_ALPN, SERVER_NAME, client_tls},
-        trust::Trust,
+        trust::{Trust, tls13_signatures},
     },
 };
 
@@ -67,6 +73,53 @@ impl TlsClient {
         }
         Ok(Box::new(stream))
     }
+}
+
+/// Performs a handshake without a client certificate, and returns the hash of the key that the server has proven to own.
+///
+/// No authority is checked: the caller must authenticate that key before it sends anything secret.
+///
+/// # Errors
+/// The server speaks no TLS 1.3.
+pub async fn connect_to_any_key(
+    stream: impl ByteStream + 'static,
+) -> io::Result<(Box<dyn ByteStream>, KeyHash)> {
+    let provider = Provider::default();
+    let verifier = Arc::new(AnyKey {
+        provider: provider.clone(),
+    });
+    let config = client_tls(verifier, None, &provider, HTTP_ALPN).map_err(io::Error::other)?;
+    let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
+    let connector = TlsConnector::from(Arc::new(config));
+    let stream = connector.connect(name, stream).await.map_err(explain)?;
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    // The holder is unknown, and has no part in the hash.
+    let key = chain
+        .first()
+        .and_then(|leaf| Some(record_of(&Subject::Node(0), leaf)?.key));
+    let key = key.ok_or_else(|| io::Error::other("the certificate of the server is malformed"))?;
+    Ok((Box::new(stream), key))
+}
+
+/// Verifier that checks only that the server has the private key of its certificate.
+#[derive(Debug)]
+struct AnyKey {
+    provider: Provider,
+}
+
+impl ServerCertVerifier for AnyKey {
+    fn verify_server_cert(
+        &self,
+        _end_entity: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    tls13_signatures!();
 }
 
 /// Explains the error of a server without TLS, which answers a TLS handshake with text.

@@ -19,7 +19,7 @@ mod tests;
 pub mod internal {
     pub use rivven_transport_pki::internal::{AuthorityRecord, FoundingPermit, IdentityDetails};
 
-    pub use crate::tcp::options::prepare_for_client;
+    pub use crate::{https::connect_to_any_key, tcp::options::prepare_for_client};
 }
 
 pub use https::TlsClient;

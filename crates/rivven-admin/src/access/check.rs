@@ -82,15 +82,15 @@ pub(crate) fn name_of(sender: &Result<Sender, Invalid>) -> Option<String> {
 pub(crate) struct AccessCheck {
     token: RwLock<AdminToken>,
     file: OnceLock<PathBuf>,
-    anonymous: OnceLock<AnonymousAccess>,
+    anonymous: RwLock<AnonymousAccess>,
 }
 
 impl AccessCheck {
-    pub(crate) const fn new(token: AdminToken) -> Self {
+    pub(crate) const fn new(token: AdminToken, anonymous: AnonymousAccess) -> Self {
         Self {
             token: RwLock::new(token),
             file: OnceLock::new(),
-            anonymous: OnceLock::new(),
+            anonymous: RwLock::new(anonymous),
         }
     }
 
@@ -107,13 +107,12 @@ impl AccessCheck {
 
     /// Sets what requests without a credential may do.
     pub(crate) fn allow_anonymous(&self, access: AnonymousAccess) {
-        // Set once, when the service is created.
-        let _ = self.anonymous.set(access);
+        *self.anonymous.write().unwrap_or_else(PoisonError::into_inner) = access;
     }
 
-    /// Whether the setting lets requests without a credential read keys and records.
-    pub(crate) fn allows_anonymous_reads(&self) -> bool {
-        self.anonymous.get().copied().unwrap_or_default() == AnonymousAccess::Read
+    /// Token of this node.
+    pub(crate) fn own_token(&self) -> AdminToken {
+        self.token.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Checks that the identified sender of `request` has the permission. `keys` is the prefix of the keys that the
@@ -195,10 +194,10 @@ impl AccessCheck {
 
     /// Highest permission that `request` has without a credential. Other machines get at most metrics.
     fn anonymous<B>(&self, request: &Request<B>) -> Permission {
-        let allowed = match self.anonymous.get().copied().unwrap_or_default() {
-            AnonymousAccess::Health => Permission::Open,
+        let allowed = match *self.anonymous.read().unwrap_or_else(PoisonError::into_inner) {
+            AnonymousAccess::Read => Permission::ReadKeys,
             AnonymousAccess::Metrics => Permission::Metrics,
-            _ => Permission::ReadKeys,
+            _ => Permission::Open,
         };
         let connection = request.extensions().get::<Connection>();
         if connection.is_some_and(Connection::needs_credential) {
@@ -258,8 +257,13 @@ pub(crate) async fn await_new_token(headers: &HeaderMap, find: impl Fn(&ApiSecre
     let Some(secret) = presented.and_then(|text| ApiSecret::parse(std::str::from_utf8(text).ok()?)) else {
         return;
     };
+    await_known(|| !matches!(find(&secret), PresentedToken::Unknown)).await;
+}
+
+/// Waits until `is_known` returns `true`, at most for the time in which a new token reaches this node.
+pub(super) async fn await_known(is_known: impl Fn() -> bool) {
     let deadline = Instant::now() + NEW_TOKEN_TIME;
-    while matches!(find(&secret), PresentedToken::Unknown) && Instant::now() < deadline {
+    while !is_known() && Instant::now() < deadline {
         sleep(NEW_TOKEN_INTERVAL).await;
     }
 }

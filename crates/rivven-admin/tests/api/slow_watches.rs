@@ -31,7 +31,8 @@ async fn small_node() -> (Api, Admission) {
     };
     let admission = cluster.router().admission().clone();
     let api = Api {
-        service: AdminService::new(cluster.clone(), options),
+        service: AdminService::new(cluster.clone(), options)
+            .with_anonymous_access(rivven_cluster::AnonymousAccess::Read),
         cluster,
         token,
         rig,

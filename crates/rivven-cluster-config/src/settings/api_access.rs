@@ -6,7 +6,7 @@ use crate::yaml::value::Choice;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ApiAccessSection {
-    /// `admin.anonymous`: permissions of requests without a token or certificate. Default [`AnonymousAccess::Read`].
+    /// `admin.anonymous`: permissions of requests without a token or certificate. Default [`AnonymousAccess::Metrics`].
     pub anonymous: AnonymousAccess,
 }
 
@@ -15,9 +15,9 @@ pub struct ApiAccessSection {
 #[non_exhaustive]
 pub enum AnonymousAccess {
     /// Read everything, keys included, but no backups.
-    #[default]
     Read,
     /// Health probes and metrics.
+    #[default]
     Metrics,
     /// Health probes.
     Health,

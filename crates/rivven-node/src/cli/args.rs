@@ -7,12 +7,12 @@ pub(crate) mod server;
 pub(crate) mod setting;
 
 use std::{
+    net::SocketAddr,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use clap::{Args, ValueEnum};
-use rivven_admin::AdminToken;
 use rivven_transport::identity::{CertificateRecord, NodeIdentity};
 
 use self::{
@@ -33,8 +33,8 @@ pub(crate) struct AskArgs {
     /// The other ways are --server and --tls-dir, their environment variables, and a saved context (see
     /// `rivven-node context`).
     ///
-    /// For HTTPS, write `https://ADDR`, and choose a certificate with --tls-dir or --context. If a proxy serves the API
-    /// below a path, write `ADDR/PATH`.
+    /// For HTTPS, write `https://ADDR`, and choose a certificate with --tls-dir or --context. For a proxy without TLS,
+    /// write `http://ADDR`, or `http://ADDR/PATH` if it serves the API below a path.
     #[arg(long, value_name = "ADDR", conflicts_with = "server")]
     admin: Option<AdminAddress>,
     /// File with a token for the HTTP API. Default: the node's own admin.token, if it runs on this machine.
@@ -66,8 +66,8 @@ impl AskArgs {
     /// wants a token. Call it in a runtime.
     pub(crate) fn client(&self) -> Result<AdminClient, Failure> {
         let client = match (self.target()?, &self.admin_token) {
-            (Target::Http(address), None) => AdminClient::new(address).with_named_token(),
-            (Target::Http(address), Some(path)) => AdminClient::new(address).with_token(token(path)?),
+            (Target::Http(address), None) => self.http_client(address).with_named_token(),
+            (Target::Http(address), Some(path)) => with_token(self.http_client(address), path)?,
             (Target::Https(address, tls), _) => AdminClient::https(address, tls),
             (Target::Quic(config), _) => AdminClient::remote(&config).map_err(unusable_certificate)?,
         };
@@ -78,6 +78,11 @@ impl AskArgs {
     pub(crate) fn context(&self) -> Option<UsedContext> {
         let is_chosen = self.admin.is_none() && self.admin_token.is_none();
         self.server.used_context().filter(|_| is_chosen)
+    }
+
+    fn http_client(&self, address: SocketAddr) -> AdminClient {
+        let is_plain = self.admin.as_ref().is_some_and(|admin| admin.is_plain);
+        AdminClient::new(address).with_plain_http(is_plain)
     }
 
     fn mount(&self) -> Option<Mount> {
@@ -184,7 +189,7 @@ impl ChangeArgs {
             Target::Https(address, tls) => return Ok(AdminClient::https(address, tls).with_mount(mount)),
             Target::Quic(config) => return AdminClient::remote(&config).map_err(unusable_certificate),
         };
-        let client = AdminClient::new(address).with_mount(mount);
+        let client = self.asked.http_client(address).with_mount(mount);
         let path = match &self.asked.admin_token {
             None if may_name_token(address) => client.token_file().await?,
             path => path.clone(),
@@ -194,21 +199,20 @@ impl ChangeArgs {
                            --admin-token, or use an operator certificate with --server and --tls-dir";
             return Err(Failure::usage("admin-token-unusable", message));
         };
-        Ok(client.with_token(token(&path)?))
+        with_token(client, &path)
     }
 }
 
-/// Reads a token from the file at `path`.
-fn token(path: &Path) -> Result<String, Failure> {
-    let token = AdminToken::load_any(path).map_err(|error| {
+/// Gives `client` the token in the file at `path`.
+fn with_token(client: AdminClient, path: &Path) -> Result<AdminClient, Failure> {
+    client.with_token_from(path).map_err(|error| {
         let message = format!(
             "cannot use {}: {error}; run this as its owner on the machine of the asked node, or name a file with a token \
              with --admin-token",
             path.display()
         );
         Failure::usage("admin-token-unusable", message)
-    })?;
-    Ok(token.reveal().to_owned())
+    })
 }
 
 /// Runs `ask` with `client`, and closes it.

@@ -218,6 +218,7 @@ impl From<ClientError> for Failure {
                     _ => body.remedy,
                 });
             }
+            ClientError::Unproven { .. } => failure.help = Some(NAME_TOKEN.to_owned()),
             ClientError::Unreachable { .. } => {
                 failure.help =
                     Some("check that the node runs, and name its admin address with --admin, or its QUIC address with \

@@ -124,12 +124,7 @@ async fn serve(config: ClusterConfig, mut stop: Stop, reload: Reload) -> Result<
     };
     let api = AdminService::new(cluster.clone(), options)
         .with_token_file(token_file)
-        .with_anonymous_access(anonymous)
         .with_remote_operators();
-    // An address that accepts only TLS wants a credential for all reads, whatever the setting.
-    if anonymous == AnonymousAccess::Read && !needs_tls {
-        cluster.note_anonymous_reads();
-    }
     let scraped = HealthService::new(cluster.clone()).with_access_of(&api);
     startup.finish(
         api,

@@ -18,6 +18,21 @@ pub enum ClientError {
         /// Cause of the failed connection.
         cause: String,
     },
+    /// The server has not proved that it knows the token, so neither the token nor the request was sent.
+    #[error(
+        "the token was not sent, because {address} has not proved that it knows it: {}",
+        if *is_earlier_release {
+            "it is a node of an earlier release, or no node"
+        } else {
+            "the token is wrong or revoked, or another program listens there"
+        }
+    )]
+    Unproven {
+        /// Address of the server.
+        address: SocketAddr,
+        /// Whether the server has ignored the challenge, as nodes up to release 0.1.5 do.
+        is_earlier_release: bool,
+    },
     /// The request was sent, and no answer came. The change may have taken effect.
     #[error("no answer from {address}: {cause}")]
     NoAnswer {
@@ -59,7 +74,7 @@ impl ClientError {
     #[must_use]
     pub fn may_have_happened(&self) -> bool {
         match self {
-            Self::Unreachable { .. } => false,
+            Self::Unreachable { .. } | Self::Unproven { .. } => false,
             Self::NoAnswer { .. } | Self::NotUnderstood { .. } => true,
             Self::Refused { status, .. } => *status == StatusCode::GATEWAY_TIMEOUT,
             Self::Call {
@@ -73,6 +88,7 @@ impl ClientError {
     pub fn code(&self) -> &str {
         match self {
             Self::Unreachable { .. } => "node-unreachable",
+            Self::Unproven { .. } => "wrong-token",
             Self::NoAnswer { .. } => "no-answer",
             Self::Refused { body, .. } => &body.code,
             Self::NotUnderstood { .. } => "answer-not-understood",

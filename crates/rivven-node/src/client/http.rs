@@ -1,17 +1,20 @@
 //! Connection to the admin API over HTTP or HTTPS.
 
+mod proof;
+
 use std::{fmt, io, net::SocketAddr, sync::Arc};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{
-    Request, Response,
+    Method, Request, Response,
     body::Incoming,
     client::conn::http1::{SendRequest, handshake},
     header::{AUTHORIZATION, HOST, HeaderValue},
+    http::request::Builder,
 };
 use hyper_util::rt::TokioIo;
-use rivven_transport::{ByteStream, TlsClient};
+use rivven_transport::{ByteStream, TlsClient, identity::KeyHash, internal::connect_to_any_key};
 use tokio::{
     net::{TcpSocket, TcpStream},
     task::JoinSet,
@@ -21,6 +24,7 @@ use tokio::{
 use super::{
     error::ClientError,
     exchange::{Answer, Ask, MAX_ANSWER},
+    sent_token::{FileToken, Token},
 };
 
 /// Creates the socket that connects to an address.
@@ -39,7 +43,9 @@ pub(crate) struct Mount {
 pub(super) struct HttpServer {
     pub(super) address: SocketAddr,
     pub(super) mount: Option<Arc<Mount>>,
-    pub(super) token: Option<String>,
+    token: Option<Token>,
+    /// Whether a proxy without TLS may stand before the node, so that a token must travel over plain HTTP.
+    pub(super) is_plain: bool,
     pub(super) sockets: Option<MakeSocket>,
     /// Certificate for HTTPS; `None` for plain HTTP.
     pub(super) tls: Option<TlsClient>,
@@ -51,6 +57,14 @@ struct Connection {
     sender: SendRequest<Full<Bytes>>,
     /// Task that sends and receives.
     _driver: JoinSet<()>,
+}
+
+/// Facts about the server of a connection.
+struct OtherEnd {
+    /// Key of its TLS handshake, which no authority has vouched for. `None` over plain HTTP.
+    key: Option<KeyHash>,
+    /// Port from which the connection goes out.
+    client_port: u16,
 }
 
 /// Body that is being received, and the connection that it uses alone.
@@ -65,6 +79,7 @@ impl HttpServer {
             address,
             mount: None,
             token: None,
+            is_plain: false,
             sockets: None,
             tls: None,
             connection: None,
@@ -77,10 +92,21 @@ impl HttpServer {
             address: self.address,
             mount: self.mount.clone(),
             token: self.token.clone(),
+            is_plain: self.is_plain,
             sockets: self.sockets.clone(),
             tls: self.tls.clone(),
             connection: None,
         }
+    }
+
+    /// Sends `token` with further requests. Closes the open connection, whose server has proved nothing.
+    pub(super) fn set_token(&mut self, token: Option<Token>) {
+        self.token = token;
+        self.connection = None;
+    }
+
+    pub(super) const fn has_token(&self) -> bool {
+        self.token.is_some()
     }
 
     pub(super) async fn exchange(&mut self, ask: Ask<'_>, deadline: Instant) -> Result<Answer, ClientError> {
@@ -127,28 +153,55 @@ impl HttpServer {
         Ok((answer, body))
     }
 
+    /// Opens a connection on which the token may be sent.
     async fn connect(&self, deadline: Instant) -> Result<Connection, ClientError> {
-        let connect = async {
-            let stream = match &self.sockets {
-                Some(make) => make(self.address)?.connect(self.address).await?,
-                None => TcpStream::connect(self.address).await?,
-            };
-            stream.set_nodelay(true)?;
-            let stream: Box<dyn ByteStream> = match &self.tls {
-                Some(tls) => tls.connect(stream).await?,
-                None => Box::new(stream),
-            };
-            handshake(TokioIo::new(stream)).await.map_err(io::Error::other)
+        let token = match &self.token {
+            Some(Token::File(token)) => Some(token),
+            Some(Token::Text(_)) | None => None,
         };
-        let connected = before(deadline, connect).await;
-        let (sender, driver) = connected.map_err(|cause| self.unreachable(cause))?;
+        let connected = before(deadline, self.handshake(token)).await;
+        let (mut connection, server) = connected.map_err(|cause| self.unreachable(cause))?;
+        if let Some(token) = token {
+            self.demand_proof(&mut connection, (token, &server), deadline)
+                .await?;
+        }
+        Ok(connection)
+    }
+
+    async fn handshake(&self, token: Option<&FileToken>) -> io::Result<(Connection, OtherEnd)> {
+        let stream = match &self.sockets {
+            Some(make) => make(self.address)?.connect(self.address).await?,
+            None => TcpStream::connect(self.address).await?,
+        };
+        stream.set_nodelay(true)?;
+        let client_port = stream.local_addr()?.port();
+        let (stream, key): (Box<dyn ByteStream>, _) = match &self.tls {
+            Some(tls) => (tls.connect(stream).await?, None),
+            None if token.is_some() && !self.is_plain => {
+                let (stream, key) = connect_to_any_key(stream).await?;
+                (stream, Some(key))
+            }
+            None => (Box::new(stream), None),
+        };
+        let (sender, driver) = handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
         let mut tasks = JoinSet::new();
         // The sender reports how the connection ended.
         tasks.spawn(async move { drop(driver.await) });
-        Ok(Connection {
+        let connection = Connection {
             sender,
             _driver: tasks,
-        })
+        };
+        Ok((connection, OtherEnd { key, client_port }))
+    }
+
+    /// Head of a request, without a credential.
+    fn head(&self, method: Method, path: &str) -> Builder {
+        let (host, prefix) = match &self.mount {
+            Some(mount) => (mount.host.clone(), mount.path.as_str()),
+            None => (self.address.to_string(), ""),
+        };
+        let request = Request::builder().method(method);
+        request.uri(format!("{prefix}{path}")).header(HOST, host)
     }
 
     /// Sends a request, and waits for the head of its answer.
@@ -158,19 +211,12 @@ impl HttpServer {
         ask: Ask<'_>,
         deadline: Instant,
     ) -> Result<Response<Incoming>, ClientError> {
-        let (host, prefix) = match &self.mount {
-            Some(mount) => (mount.host.clone(), mount.path.as_str()),
-            None => (self.address.to_string(), ""),
-        };
-        let mut request = Request::builder()
-            .method(ask.method)
-            .uri(format!("{prefix}{}", ask.path))
-            .header(HOST, host);
+        let mut request = self.head(ask.method, ask.path);
         if let Some((name, value)) = ask.header {
             request = request.header(name, value);
         }
         if let Some(token) = &self.token {
-            let value = HeaderValue::try_from(format!("Bearer {token}"));
+            let value = HeaderValue::try_from(format!("Bearer {}", token.reveal()));
             let mut value = value.unwrap_or(HeaderValue::from_static(""));
             value.set_sensitive(true);
             request = request.header(AUTHORIZATION, value);

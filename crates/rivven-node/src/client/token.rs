@@ -1,15 +1,23 @@
 //! Token of the asked node, which the node names by its file.
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::{
+    io,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use rivven_admin::{AdminToken, TOKEN_FILE_HEADER, internal::endpoints};
 
-use super::{AdminClient, ClientError, Server, exchange::Answer};
+use super::{
+    AdminClient, ClientError, Server,
+    exchange::Answer,
+    sent_token::{FileToken, Token},
+};
 
-/// Returns `true` if the server at `address` may name its token file. Only a loopback server may: a remote one could
-/// name the token file of a local node, and would then receive that token.
+/// Returns `true` if the server at `address` may name its token file. Only a loopback server may, because the path is
+/// one of its own machine.
 pub(crate) fn may_name_token(address: SocketAddr) -> bool {
     address.ip().to_canonical().is_loopback()
 }
@@ -22,7 +30,7 @@ impl AdminClient {
         let Server::Http(server) = &mut anonymous.server else {
             return Ok(None);
         };
-        server.token = None;
+        server.set_token(None);
         let mut ask = async |method| {
             anonymous
                 .exchange_once(method, &endpoints::SNAPSHOT.target, Bytes::new())
@@ -41,6 +49,19 @@ impl AdminClient {
         Ok(file_named_in(&refusal))
     }
 
+    /// Sends the token in the file `path` with every request, once the server has proved that it knows this token.
+    ///
+    /// # Errors
+    /// As [`AdminToken::load_any`].
+    pub fn with_token_from(mut self, path: &Path) -> io::Result<Self> {
+        let token = AdminToken::load_any(path)?;
+        if let Server::Http(server) = &mut self.server {
+            let path = path.to_owned();
+            server.set_token(Some(Token::File(FileToken { token, path })));
+        }
+        Ok(self)
+    }
+
     /// Uses the token in the file that the node names if it wants one, and if this user may read it.
     #[must_use]
     pub const fn with_named_token(mut self) -> Self {
@@ -53,14 +74,18 @@ impl AdminClient {
         let Server::Http(server) = &mut self.server else {
             return false;
         };
-        let wants_token = refusal.status == StatusCode::UNAUTHORIZED && server.token.is_none();
+        let wants_token = refusal.status == StatusCode::UNAUTHORIZED && !server.has_token();
         if !wants_token || !self.uses_named_token || !may_name_token(server.address) {
             return false;
         }
-        let file = file_named_in(refusal);
-        let token = file.and_then(|path| AdminToken::load(&path).ok());
-        server.token = token.map(|token| token.reveal().to_owned());
-        server.token.is_some()
+        let load = |path: PathBuf| {
+            Some(FileToken {
+                token: AdminToken::load(&path).ok()?,
+                path,
+            })
+        };
+        server.set_token(file_named_in(refusal).and_then(load).map(Token::File));
+        server.has_token()
     }
 }
 

@@ -52,6 +52,8 @@ mod streams;
 mod support;
 mod systemd;
 mod tcp;
+#[cfg(unix)]
+mod token_proof;
 mod tokens;
 #[cfg(target_os = "linux")]
 mod topics;

@@ -143,7 +143,7 @@ fn the_fenced_write_of_the_manual_changes_its_key_only_under_the_lock() {
         r#"{start}
         echo "Authorization: Bearer $(cat dev-data/admin.token)" > header
         delete() {{ curl --fail --silent --header @header --request DELETE "http://127.0.0.1:9640/v1/$1"; }}
-        show() {{ echo "$1: [$(curl --fail --silent http://127.0.0.1:9640/v1/kv/report)]"; }}
+        show() {{ echo "$1: [$(curl --fail --silent --header @header http://127.0.0.1:9640/v1/kv/report)]"; }}
         other=$(post 'leases?ttl_ms=60000' | tr -dc 0-9)
         post "locks/report?lease=$other"
         {write}

@@ -36,7 +36,8 @@ async fn nginx(harness: &mut Harness) -> (Child, SocketAddr) {
     nginx.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(dir);
     let nginx = nginx.kill_on_drop(true).spawn().expect("nginx is in PATH");
     until("nginx serves", async || {
-        Ok(AdminClient::new(address).status().await?)
+        anyhow::ensure!(AdminClient::new(address).is_ready().await?);
+        Ok(())
     })
     .await;
     (nginx, address)
@@ -65,7 +66,7 @@ async fn events_names_and_paths_pass_nginx() {
     let token = fs::read_to_string(token_path(&harness.node(1).unwrap().spec().data_dir)).unwrap();
     let token = token.trim();
 
-    let client = AdminClient::new(address).with_timeout(LIMIT);
+    let client = AdminClient::new(address).with_token(token).with_timeout(LIMIT);
     let mut leaders = client.events("/v1/elections/e").await.unwrap();
     receives(&mut leaders, "event: leader").await;
     let mut keys = client.events("/v1/watch").await.unwrap();

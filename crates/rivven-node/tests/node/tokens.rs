@@ -3,23 +3,10 @@
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path, time::Duration};
 
 use rivven_admin::AdminToken;
-use rivven_cluster::{AnonymousAccess, ClusterConfig};
 use rivven_node::{client::AdminClient, harness::Harness};
 use tokio::time::Instant;
 
-use crate::support::{LIMIT, fails, options, prints, program, until};
-
-/// Cluster of three nodes, of which node 3 wants a token for reads.
-pub(crate) async fn cluster_with_a_closed_node() -> Harness {
-    let mut harness = Harness::prepare(options(3)).unwrap();
-    let file = harness.node(3).unwrap().spec().config.clone();
-    let mut config = ClusterConfig::from_yaml_file(&file).unwrap();
-    config.api_access.anonymous = AnonymousAccess::Metrics;
-    fs::write(&file, config.to_yaml()).unwrap();
-    harness.start_all().unwrap();
-    harness.wait_ready(&harness.ids(), LIMIT).await.unwrap();
-    harness
-}
+use crate::support::{fails, prints, program, until};
 
 pub(crate) async fn check(harness: &Harness) {
     let folder = tempfile::tempdir().unwrap();

@@ -248,7 +248,7 @@ macro_rules! tls13_signatures {
         }
     };
 }
-pub(super) use tls13_signatures;
+pub(crate) use tls13_signatures;
 
 impl ResolvesServerCert for Trust {
     fn resolve(&self, client_hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {

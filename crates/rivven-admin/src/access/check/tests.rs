@@ -20,7 +20,7 @@ fn request(authorization: Option<&str>) -> Request<()> {
 
 #[test]
 fn only_the_whole_token_passes() {
-    let access_check = AccessCheck::new(token(7));
+    let access_check = AccessCheck::new(token(7), AnonymousAccess::default());
     let check = |value: Option<&str>| {
         let sender = access_check.identify(&request(value), |_| PresentedToken::Unknown)?;
         let principal = sender.principal.unwrap();
@@ -55,15 +55,14 @@ fn requests_without_a_credential_may_do_what_the_setting_says() {
         (AnonymousAccess::Metrics, Permission::Metrics),
         (AnonymousAccess::Health, Permission::Open),
     ] {
-        let access_check = AccessCheck::new(token(7));
-        access_check.allow_anonymous(access);
+        let access_check = AccessCheck::new(token(7), access);
         assert_eq!(access_check.anonymous(&Request::new(())), highest);
     }
 }
 
 #[test]
 fn a_refusal_names_the_role_and_how_to_get_it() {
-    let access_check = AccessCheck::new(token(7));
+    let access_check = AccessCheck::new(token(7), AnonymousAccess::default());
     for (invalid, code, challenge) in [
         (Invalid::Missing, "token-missing", false),
         (Invalid::Unknown, "wrong-token", true),

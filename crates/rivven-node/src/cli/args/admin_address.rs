@@ -21,6 +21,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AdminAddress {
     pub(crate) is_tls: bool,
+    /// Whether the address has `http://` or a path, and so may be that of a proxy without TLS.
+    pub(crate) is_plain: bool,
     host: PeerAddr,
     pub(crate) mount: Option<Mount>,
 }
@@ -29,6 +31,7 @@ impl From<SocketAddr> for AdminAddress {
     fn from(address: SocketAddr) -> Self {
         Self {
             is_tls: false,
+            is_plain: false,
             host: address.into(),
             mount: None,
         }
@@ -50,7 +53,13 @@ impl FromStr for AdminAddress {
         let host = host
             .parse()
             .map_err(|error| format!("{error}; write HOST:PORT or https://HOST:PORT"))?;
-        Ok(Self { is_tls, host, mount })
+        let is_plain = !is_tls && (text.starts_with("http://") || mount.is_some());
+        Ok(Self {
+            is_tls,
+            is_plain,
+            host,
+            mount,
+        })
     }
 }
 

@@ -102,7 +102,7 @@ impl<'a> Screen<'a> {
                 self.out
                     .line(format_args!("  node {id}:  rivven-node status --admin {admin}"));
                 self.out
-                    .line(format_args!("           curl http://{admin}/v1/assignments"));
+                    .line(format_args!("           rivven-node topic list --admin {admin}"));
                 self.out
                     .line(format_args!("           tail -f {}", node.spec().log.display()));
             }
