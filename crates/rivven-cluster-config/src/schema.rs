@@ -145,7 +145,7 @@ fn admin<V: Visit>(
     visit.field("health_address", Free, &mut admin.health_address)?;
     visit.field("insecure", Free, &mut admin.insecure)?;
     // Not written unless set, because releases without this setting refuse it.
-    let mut anonymous = (access.anonymous != AnonymousAccess::Read).then_some(access.anonymous);
+    let mut anonymous = (access.anonymous != AnonymousAccess::default()).then_some(access.anonymous);
     visit.field("anonymous", Free, &mut anonymous)?;
     access.anonymous = anonymous.unwrap_or_default();
     Ok(())

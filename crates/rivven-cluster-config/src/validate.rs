@@ -116,6 +116,8 @@ pub struct CheckedConfig {
     pub renewal: Renewal,
     /// Time after expiry in which certificates are renewed.
     pub renewable_for: Duration,
+    /// Permissions of HTTP requests without a credential.
+    pub anonymous: crate::AnonymousAccess,
     /// See [`ClusterConfig::max_client_connections`].
     pub max_client_connections: usize,
     /// See [`ClusterConfig::tcp_clients`].
@@ -220,6 +222,7 @@ impl CheckedConfig {
             provider,
             name_template,
             renewal: full.tls.renewal,
+            anonymous: full.api_access.anonymous,
             renewable_for: full
                 .expired_grace_days
                 .map_or(RENEWABLE_FOR, |days| Duration::from_hours(days * 24)),

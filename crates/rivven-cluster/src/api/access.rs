@@ -168,7 +168,26 @@ impl Cluster {
         revocation::certificates(&self.0.context, &self.0.published)
     }
 
-    fn cluster_id(&self) -> ClusterId {
+    /// Setting `admin.anonymous` of this node.
+    #[must_use]
+    pub fn anonymous_access(&self) -> crate::AnonymousAccess {
+        self.0.context.config.anonymous
+    }
+
+    /// Hash of the public key in this node's certificate, and that of the API token whose hash begins with `prefix`.
+    /// The admin API proves with them that it knows a token. Keep the second one secret.
+    #[must_use]
+    pub fn proof_hashes(&self, prefix: &[u8]) -> (Option<[u8; 32]>, Option<[u8; 32]>) {
+        let key = self.0.context.identity.current().record().map(|own| own.key);
+        (
+            key,
+            self.0.published.api_tokens().hash_with(self.cluster_id(), prefix),
+        )
+    }
+
+    /// Id of the cluster, as in every certificate.
+    #[must_use]
+    pub fn cluster_id(&self) -> ClusterId {
         self.0.context.local.cluster
     }
 }

@@ -110,14 +110,14 @@ impl NodeProcess {
         self.running.as_ref().map(|running| running.child.id())
     }
 
-    /// Client of the node's admin API, with the admin token if the node has created it.
+    /// Client of the node's admin API, with its admin token.
     #[must_use]
     pub fn client(&self) -> AdminClient {
         let client = self.client_at(self.spec.admin);
         let token = rivven_admin::AdminToken::load(&token_path(&self.spec.data_dir));
         match token {
             Ok(token) => client.with_token(token.reveal()),
-            Err(_) => client,
+            Err(_) => client.with_named_token(),
         }
     }
 

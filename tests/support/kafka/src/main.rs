@@ -70,7 +70,6 @@ async fn main() -> Result<()> {
     let health = bind_health(config.admin.health_address).await?;
 
     let dir = config.data_dir.clone().context("set `cluster.data_dir`")?;
-    let anonymous = config.api_access.anonymous;
     let log = Log::open(SegmentStore::open(dir.join("records"))?, LogOptions::default())?;
     let cluster = Cluster::start_with(config, log).await?;
     rivven_group::serve(&cluster)?;
@@ -82,9 +81,7 @@ async fn main() -> Result<()> {
         host_names: Vec::new(),
         metrics: None,
     };
-    let api = AdminService::new(cluster.clone(), options)
-        .with_token_file(token_file)
-        .with_anonymous_access(anonymous);
+    let api = AdminService::new(cluster.clone(), options).with_token_file(token_file);
     let checks = HealthService::new(cluster.clone()).with_access_of(&api);
     let tasks = cluster.tasks();
     tasks.spawn(api.serve(admin, pending()));
