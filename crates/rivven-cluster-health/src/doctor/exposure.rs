@@ -1,17 +1,8 @@
-//! Finds what a node leaves open: reads without a credential, and the key of the authority.
+//! Finds the nodes that can read the key of the authority.
 //!
-//! These are notes and no faults, because released configurations have them, and scripts rely on the exit code of `doctor`.
+//! That is a note and no fault, because a member that issues certificates needs the key.
 
-use std::{
-    collections::BTreeMap,
-    fs::File,
-    path::PathBuf,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{collections::BTreeMap, fs::File, path::PathBuf, sync::Arc, time::Duration};
 
 use rivven_cluster_config::validate::CheckedConfig;
 use rivven_cluster_runtime::{HealthState, shell_quoted};
@@ -29,8 +20,6 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Exposure {
-    /// Whether the node serves keys and records over HTTP without a credential.
-    anonymous_reads: bool,
     /// File with the authority's key that the node's process can open.
     authority_key: Option<String>,
 }
@@ -38,7 +27,6 @@ pub(super) struct Exposure {
 /// Measures the [`Exposure`] of this node.
 #[derive(Debug)]
 pub(super) struct ExposureProbe {
-    anonymous_reads: AtomicBool,
     /// One permit, so that a volume that hangs blocks only one thread.
     opening: Arc<Semaphore>,
 }
@@ -46,18 +34,12 @@ pub(super) struct ExposureProbe {
 impl Default for ExposureProbe {
     fn default() -> Self {
         Self {
-            anonymous_reads: AtomicBool::new(false),
             opening: Arc::new(Semaphore::new(1)),
         }
     }
 }
 
 impl ExposureProbe {
-    /// The server reports this itself, because a program that embeds a node may ignore the setting, or serve no HTTP.
-    pub(super) fn note_anonymous_reads(&self) {
-        self.anonymous_reads.store(true, Ordering::Relaxed);
-    }
-
     pub(super) async fn run(&self, config: &CheckedConfig, tasks: &TaskGroup) -> Exposure {
         let places = key_places(config);
         let found = async {
@@ -72,7 +54,6 @@ impl ExposureProbe {
         };
         let key = timeout(TIMEOUT, found).await.ok().flatten();
         Exposure {
-            anonymous_reads: self.anonymous_reads.load(Ordering::Relaxed),
             authority_key: key.map(|path| path.display().to_string()),
         }
     }
@@ -87,36 +68,16 @@ fn key_places(config: &CheckedConfig) -> Vec<PathBuf> {
     configured.into_iter().chain(copies).collect()
 }
 
-/// Notes about the nodes that leave something open.
+/// Notes about the nodes that can read the key of the authority.
 pub(super) fn notes(measured: &[(NodeId, Exposure)]) -> Vec<HealthFinding> {
-    let mut open_nodes = Vec::new();
     let mut nodes_by_key: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
     for (node, exposure) in measured {
-        if exposure.anonymous_reads {
-            open_nodes.push(*node);
-        }
         if let Some(key) = &exposure.authority_key {
             nodes_by_key.entry(key).or_default().push(*node);
         }
     }
-    let reads = (!open_nodes.is_empty()).then(|| anonymous_reads(&open_nodes));
-    let keys = nodes_by_key
-        .iter()
-        .map(|(key, holders)| authority_key(key, holders));
-    reads.into_iter().chain(keys).collect()
-}
-
-fn anonymous_reads(open_nodes: &[NodeId]) -> HealthFinding {
-    let machines = nodes(open_nodes);
-    let title = format!("keys and records can be read without a credential on {machines}");
-    HealthFinding::new("anonymous-reads", HealthState::Healthy, open_nodes, title)
-        .message(
-            "Any process that reaches the admin address can read them. Give your readers a token, set `admin.anonymous: \
-             metrics`, and restart the nodes one by one. A program that embeds a node calls \
-             `AdminService::with_anonymous_access`. Probes and metrics stay open.",
-        )
-        .command("rivven-node config check FILE")
-        .run_on(machines)
+    let keys = nodes_by_key.iter();
+    keys.map(|(key, holders)| authority_key(key, holders)).collect()
 }
 
 fn authority_key(key: &str, holders: &[NodeId]) -> HealthFinding {

@@ -168,11 +168,6 @@ impl Instruments {
         instruments
     }
 
-    /// Records that this node serves keys and records without a credential.
-    pub fn note_anonymous_reads(&self) {
-        self.exposure.note_anonymous_reads();
-    }
-
     /// Measures this node, for about a second.
     pub(super) async fn measure(&self, monitor: &Monitor) -> Result<Measurements, Rejection> {
         let busy = || {

@@ -40,14 +40,6 @@ impl Cluster {
         doctor::doctor(&self.0.monitor, &self.0.reporter, &self.0.instruments).await
     }
 
-    /// Makes [`Self::doctor`] note that this node serves keys and records without a credential, until the node stops.
-    ///
-    /// `AdminService::serve` of `rivven-admin` calls this itself. Call it if you mount that service in your own server,
-    /// and leave its reads open.
-    pub fn note_anonymous_reads(&self) {
-        self.0.instruments.note_anonymous_reads();
-    }
-
     /// Health report and effective configuration of every member, for a bug report. Contains no secrets, and no keys or
     /// values.
     ///

@@ -2,13 +2,13 @@
 
 use std::fs;
 
-use rivven_cluster::{AnonymousAccess, ClusterConfig, Diagnosis, HealthState};
+use rivven_cluster::{ClusterConfig, Diagnosis, HealthState};
 use rivven_node::harness::Harness;
 
 use crate::support::{LIMIT, options, program};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_names_the_nodes_with_open_reads_or_the_key_of_the_authority() {
+async fn doctor_names_the_nodes_with_the_key_of_the_authority() {
     let mut harness = Harness::prepare(options(3)).unwrap();
     // Node 1 has the defaults, and its TLS directory lies beside `ca.key`. Node 2 is an issuer. Node 3 is closed.
     let certs = harness.dir().join("tls");
@@ -19,7 +19,6 @@ async fn doctor_names_the_nodes_with_open_reads_or_the_key_of_the_authority() {
         fs::rename(certs.join(format!("node-{node}")), &tls_dir).unwrap();
         let close = |config: &mut ClusterConfig| {
             config.tls_dir = Some(tls_dir);
-            config.api_access.anonymous = AnonymousAccess::Metrics;
             config.tls.issuer.ca_key = (node == 2).then(|| issuer_key.clone());
             Ok(())
         };
@@ -39,7 +38,6 @@ async fn doctor_names_the_nodes_with_open_reads_or_the_key_of_the_authority() {
         nodes.sort_unstable();
         nodes
     };
-    assert_eq!(named("anonymous-reads"), [1]);
     assert_eq!(named("authority-key"), [1, 2]);
     harness.stop_all().await.unwrap();
 }

@@ -54,7 +54,7 @@ key_files() {
 open_access() {
     kubectl exec rivven-0 -- rivven-node doctor --output json >logs/doctor || true
     jq --raw-output '"measured \(.measured)",
-        (.checks[] | select(.code | IN("anonymous-reads", "authority-key")) | "\(.code) \(.nodes)")' logs/doctor | xargs
+        (.checks[] | select(.code | . == "authority-key") | "\(.code) \(.nodes)")' logs/doctor | xargs
 }
 
 # Succeeds if exactly the first $1 pods are live members, each in its zone, and the leader has nothing left to change.

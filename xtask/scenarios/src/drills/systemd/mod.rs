@@ -53,7 +53,7 @@ ssh node1 'setpriv --reuid nobody --regid nogroup --clear-groups rivven-node sta
 ssh node1 'setpriv --reuid rivven --regid rivven --clear-groups rivven-node status'
 ssh node1 rivven-node doctor >logs/doctor || true
 grep 'measured nodes: 1, 2, 3' logs/doctor
-if grep -e anonymous-reads -e authority-key logs/doctor; then exit 1; fi"#;
+if grep authority-key logs/doctor; then exit 1; fi"#;
 const INSTALL: &[Step] = &[
     Script("boot", BOOTED),
     Page("certificates and configuration", &[]),
