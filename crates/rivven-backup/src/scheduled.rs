@@ -19,8 +19,7 @@ use std::{
 };
 
 use rivven_cluster::{
-    Cluster, ClusterConfig, ProblemKind, StartError, WeakCluster,
-    disk,
+    Cluster, ClusterConfig, ProblemKind, StartError, WeakCluster, disk,
     lifecycle::{BackupKind, BackupNote, BackupSeries},
     services::{Service, ServiceBudget, ServiceFinding, ServiceReport},
     unix_ms,

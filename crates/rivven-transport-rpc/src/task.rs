@@ -143,7 +143,6 @@ impl TaskGroup {
     }
 
     /// Supervises `task` as [`Self::spawn_loop`] does, for loops that share one task of this group.
-    #[must_use]
     pub fn as_loop<'a>(&self, name: &'static str, task: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
         let task = self.supervisor.watch(name, task);
         let supervisor = self.supervisor.clone();

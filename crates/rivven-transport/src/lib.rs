@@ -29,15 +29,15 @@ pub use quic::{
 
 pub use rivven_transport_pki::{identity, issuer};
 pub use rivven_transport_rpc::{
-    AddressAnswer, ByteStream, CallCtx, CallError, CalledPartition, Caller, Claim, Class, FairLimit, FairPermit, FairShare,
-    FaultLayer, FaultProfile, FaultStats, FlowControl, FlowPermit, Incoming, Interruption, Lifecycle,
-    LinkEstimate, LinkFault, LinkProfile, LocalIdentity, MAX_CALL_TIME, MAX_CHUNK_BYTES, MAX_PRESENTED,
-    MAX_TRANSFERS, MAX_WINDOW_BYTES, METRICS, MemoryNetwork, MemoryNetworkError, MemorySocket, MemoryStats,
-    Method, MethodSpec, Network, Offered, Outcome, PathStats, PeerIdentity, PeerStatus, PeerVerdict, Refused,
-    Rejection, Router, Source, Supervisor, TLS_HANDSHAKE_TIMEOUT, TaskFailure, TaskGroup, TlsAccepted,
-    TlsClientState, TlsPeer, TlsServer, TraceContext, Transfer, TransferCtx, TransferError, TransferPipe,
-    TransferSpec, Transport, Work, admission, bind_udp, connect_udp, connect_udp_from, decode, max_body,
-    methods, plain_addr,
+    AddressAnswer, ByteStream, CallCtx, CallError, CalledPartition, Caller, Claim, Class, FairLimit,
+    FairPermit, FairShare, FaultLayer, FaultProfile, FaultStats, FlowControl, FlowPermit, Incoming,
+    Interruption, Lifecycle, LinkEstimate, LinkFault, LinkProfile, LocalIdentity, MAX_CALL_TIME,
+    MAX_CHUNK_BYTES, MAX_PRESENTED, MAX_TRANSFERS, MAX_WINDOW_BYTES, METRICS, MemoryNetwork,
+    MemoryNetworkError, MemorySocket, MemoryStats, Method, MethodSpec, Network, Offered, Outcome, PathStats,
+    PeerIdentity, PeerStatus, PeerVerdict, Refused, Rejection, Router, Source, Supervisor,
+    TLS_HANDSHAKE_TIMEOUT, TaskFailure, TaskGroup, TlsAccepted, TlsClientState, TlsPeer, TlsServer,
+    TraceContext, Transfer, TransferCtx, TransferError, TransferPipe, TransferSpec, Transport, Work,
+    admission, bind_udp, connect_udp, connect_udp_from, decode, max_body, methods, plain_addr,
 };
 pub use rivven_transport_seal::{datagram, gossip_keys};
 pub use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr};

@@ -14,7 +14,8 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use quinn::{VarInt, WriteError};
 use rivven_transport_pki::internal::RENEWS_WITH;
 use rivven_transport_rpc::{
-    CalledPartition, Caller, Class, MAX_CALL_TIME, Method as _, PeerIdentity, Rejection, TaskGroup, TraceContext,
+    CalledPartition, Caller, Class, MAX_CALL_TIME, Method as _, PeerIdentity, Rejection, TaskGroup,
+    TraceContext,
     admission::MemoryPermit,
     internal::{Dispatch as _, failures, max_frame},
 };

@@ -116,10 +116,10 @@ impl Outbox {
     }
 
     /// Queues a frame. Returns it if the stream is closed.
-    pub(super) fn push(&self, frame: Outgoing) -> Result<(), Outgoing> {
+    pub(super) fn push(&self, frame: Outgoing) -> Result<(), Box<Outgoing>> {
         let mut queue = lock(&self.queue);
         if queue.closed {
-            return Err(frame);
+            return Err(Box::new(frame));
         }
         queue.frames.push_back(frame);
         Ok(())
