@@ -5,12 +5,16 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
+use rivven_cluster_client::Lapsed;
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, status::Stage};
 use rivven_cluster_state::published::Published;
-use rivven_partition::{PartitionMap, Start};
+use rivven_partition::{LeaderEpoch, PartitionMap, Start};
 use rivven_transport::TaskGroup;
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    sync::{mpsc, watch},
+    time::Instant,
+};
 
 use super::{
     FailureCause,
@@ -95,6 +99,30 @@ impl Assignments {
     pub(super) fn flags(&self, key: PartitionKey) -> Arc<Flags> {
         self.quietly(|conditions| Some(conditions.flags(key)))
             .unwrap_or_default()
+    }
+
+    /// Time until which this process may act as the leader of `epoch`. `since` is the generation that granted the
+    /// leadership, or `None` while the program has not opened it.
+    pub(super) fn check(
+        &self,
+        key: PartitionKey,
+        flags: &Flags,
+        epoch: LeaderEpoch,
+        since: Option<u64>,
+    ) -> Result<Instant, Lapsed> {
+        if flags.released_epoch.load(Ordering::Acquire) >= epoch.0
+            && !rivven_types::internal::is_planted("acts-after-release")
+        {
+            return Err(Lapsed::Released);
+        }
+        if self.lease.has_ended() {
+            return Err(Lapsed::Stopped);
+        }
+        if flags.has_failed() {
+            return Err(Lapsed::Failed);
+        }
+        self.lease
+            .check(key, self.me, (epoch, since.ok_or(Lapsed::NotOpen)?))
     }
 
     pub(crate) fn map(&self) -> PartitionMap {

@@ -148,26 +148,11 @@ impl Lead {
     /// [`Lapsed`] tells whether the leadership can be confirmed again.
     pub fn check(&self) -> Result<Fence, Lapsed> {
         let lead = &*self.0;
-        if lead.flags.released_epoch.load(Ordering::Acquire) >= lead.epoch.0
-            && !rivven_types::internal::is_planted("acts-after-release")
-        {
-            return Err(Lapsed::Released);
-        }
-        if lead.assignments.lease.has_ended() {
-            return Err(Lapsed::Stopped);
-        }
-        if lead.flags.has_failed() {
-            return Err(Lapsed::Failed);
-        }
-        if !lead.open.load(Ordering::Acquire) {
-            return Err(Lapsed::NotOpen);
-        }
         let epoch = lead.epoch;
-        let claim = (epoch, lead.since);
+        let since = lead.open.load(Ordering::Acquire).then_some(lead.since);
         let until = lead
             .assignments
-            .lease
-            .check(lead.replica.key(), lead.assignments.me, claim)?;
+            .check(lead.replica.key(), &lead.flags, epoch, since)?;
         Ok(Fence { epoch, until })
     }
 

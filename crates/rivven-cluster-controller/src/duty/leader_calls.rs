@@ -38,17 +38,8 @@ impl DutySource {
         let assignments = self.assignments();
         let flags = assignments.flags(key);
         let opened = lock(&flags.opened).filter(|(opened, _)| *opened == epoch);
-        if flags.released_epoch.load(Ordering::Acquire) >= epoch.0 {
-            return Err(Lapsed::Released);
-        }
-        if assignments.lease.has_ended() {
-            return Err(Lapsed::Stopped);
-        }
-        if flags.has_failed() {
-            return Err(Lapsed::Failed);
-        }
-        let claim = opened.ok_or(Lapsed::NotOpen)?;
-        assignments.lease.check(key, assignments.me, claim).map(drop)
+        let since = opened.map(|(_, since)| since);
+        assignments.check(key, &flags, epoch, since).map(drop)
     }
 
     /// Epoch in which this node leads a partition. `None` for a shard, whose owner has a check of its own.
