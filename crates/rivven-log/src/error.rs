@@ -134,7 +134,7 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// Whether the records of an append may have been stored.
+    /// Whether an append or a deletion may have taken effect.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         match self {

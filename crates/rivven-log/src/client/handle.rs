@@ -227,7 +227,7 @@ impl PartitionLog {
         match link
             .call::<DeleteBefore, _>(&request, link.deadline())
             .await
-            .map_err(|failed| failed.error)
+            .map_err(Failed::into_deletion_error)
         {
             // `NotStored` has two possible causes: the leader stores no records at all, or it runs an earlier release
             // without the method `DeleteBefore`. A call of `offsets` tells them apart. If that call succeeds, the cause

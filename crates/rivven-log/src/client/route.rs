@@ -85,6 +85,14 @@ impl Failed {
             false => self.error,
         }
     }
+
+    /// Error of a deletion. A leader's refusal holds for the earlier attempts too, because they had the same request.
+    pub(super) fn into_deletion_error(self) -> LogError {
+        match self.error {
+            LogError::Unavailable(_) => self.into_error(),
+            error => error,
+        }
+    }
 }
 
 impl Link {
@@ -166,5 +174,25 @@ impl Link {
 pub(super) fn stopped() -> CallError {
     CallError::NotSent {
         cause: "this node has stopped".into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deletion_without_an_answer_has_the_outcome_of_all_its_attempts() {
+        for (last, is_unknown, outcome) in [
+            (CallError::Deadline, true, Outcome::Unknown),
+            (stopped(), true, Outcome::Unknown),
+            (stopped(), false, Outcome::NotDone),
+        ] {
+            let error = last.into();
+            assert_eq!(
+                Failed { error, is_unknown }.into_deletion_error().outcome(),
+                outcome
+            );
+        }
     }
 }
