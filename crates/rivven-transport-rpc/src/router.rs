@@ -188,8 +188,11 @@ impl Router {
                     return encode(handler(caller, rights, request).await?);
                 };
                 let work = calls.admit(spec.name, &caller, M::without_wait(&request).is_some())?;
-                let answer = handler(caller, rights, request)
-                    .map(move |result| encode(result?.map_err(Rejection::of_handler)));
+                // The handler may act before its future does, so it is called only after the last refusal.
+                let answer = async move {
+                    let result = handler(caller, rights, request).await?;
+                    encode(result.map_err(Rejection::of_handler))
+                };
                 let answer = until_cut(work, answer.boxed());
                 match M::RUNS_TO_END {
                     true => calls.run_to_end(answer.boxed()).await,

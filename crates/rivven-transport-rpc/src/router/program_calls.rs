@@ -167,8 +167,7 @@ mod tests {
     }
 
     /// Two nodes that serve `Plain` and `Whole`, and the number of handlers that have reached their end.
-    fn nodes() -> ([Transport; 2], Arc<AtomicUsize>) {
-        let router = Router::new();
+    fn nodes(router: &Router) -> ([Transport; 2], Arc<AtomicUsize>) {
         let ended = Arc::new(AtomicUsize::new(0));
         let handler = async |ended: Arc<AtomicUsize>, ()| {
             sleep(STEP).await;
@@ -192,7 +191,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_method_that_asks_for_it_outlives_its_caller() {
-        let ([caller, _other], ended) = nodes();
+        let ([caller, _other], ended) = nodes(&Router::new());
         for to in [1, 2] {
             let ctx = || CallCtx::timeout(STEP / 2);
             caller.call::<Plain>(to, &(), ctx()).await.unwrap_err();
@@ -207,19 +206,26 @@ mod tests {
     /// Reaches the limit "handlers that run on without a caller".
     #[tokio::test(start_paused = true)]
     async fn abandoned_handlers_are_limited() {
-        let ([caller, _other], _) = nodes();
+        let router = Router::new();
+        let ([caller, _other], _) = nodes(&router);
         let call = || caller.call::<Whole>(1, &(), CallCtx::timeout(STEP * 2));
         for _ in 0..MAX_ABANDONED {
             assert!(tokio::task::unconstrained(call()).now_or_never().is_none());
         }
+        let begun = Arc::new(AtomicUsize::new(0));
+        router.serve(Whole, &begun, |begun, ()| {
+            begun.fetch_add(1, Ordering::Relaxed);
+            std::future::ready(Ok(()))
+        });
         assert_eq!(call().await.unwrap_err().code(), "overloaded");
+        assert_eq!(begun.load(Ordering::Relaxed), 0);
         sleep(STEP * 2).await;
         call().await.unwrap();
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_call_never_reaches_another_method_with_its_id() {
-        let ([caller, _other], ended) = nodes();
+        let ([caller, _other], ended) = nodes(&Router::new());
         for to in [1, 2] {
             let refused = caller.call::<Namesake>(to, &(), CallCtx::timeout(STEP * 2)).await;
             assert_eq!(refused.unwrap_err().code(), "unknown-method");
