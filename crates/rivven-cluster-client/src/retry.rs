@@ -37,7 +37,7 @@ const NOT_LEADING: [Lapsed; 6] = [
 /// | the request was not sent | always |
 /// | the node is unreachable, is shutting down, is not the leader, or has too many clients | always |
 /// | `request-quota`, `overloaded` | always |
-/// | another refusal, or the handler's error with a code of its own | if [`Self::also_after`] names its code |
+/// | another refusal, the handler's error with a code of its own, or an answer that is too large | if [`Self::also_after`] names its code |
 /// | any other unknown outcome | if the call is [idempotent](Self::idempotent) |
 /// | any other, such as a revoked certificate | never |
 ///
@@ -120,7 +120,7 @@ impl Retry {
         let is_named = self.further_codes.contains(&error.code());
         let may_repeat = match error.outcome() {
             // The handler has answered, and would answer the same again.
-            Outcome::Unknown if is_from_handler(error) => is_named,
+            Outcome::Unknown if is_answer(error) => is_named,
             Outcome::Unknown => self.is_idempotent,
             Outcome::NotDone => self.repeats_not_done && (is_temporary(error) || is_named),
         };
@@ -159,8 +159,9 @@ impl Retry {
     }
 }
 
-fn is_from_handler(error: &CallError) -> bool {
-    matches!(error, CallError::Rejected(rejection) if rejection.is_from_handler())
+/// Whether an error with an unknown outcome is the handler's own, or says that the handler's answer is unusable.
+fn is_answer(error: &CallError) -> bool {
+    matches!(error, CallError::Rejected(rejection) if rejection.code != "maybe-executed")
 }
 
 /// Whether a call had no effect, and may succeed later or at another node.
@@ -223,6 +224,7 @@ mod tests {
             (rejected("sold-out"), [false, true]),
             (rejected("maybe-executed"), [false, true]),
             (CallError::Deadline, [false, true]),
+            (rejected("response-too-large"), [false, false]),
             (rejected("malformed-request"), [false, false]),
             (CallError::Revoked { cause: cause() }, [false, false]),
         ] {

@@ -159,12 +159,6 @@ impl Rejection {
         }
     }
 
-    /// Whether the handler of a program has returned this rejection, with a code of its own.
-    #[must_use]
-    pub fn is_from_handler(&self) -> bool {
-        self.origin == Origin::Handler
-    }
-
     /// Whether the handler may have acted before this rejection was made.
     pub(crate) fn follows_action(&self) -> bool {
         let codes = [
@@ -173,7 +167,7 @@ impl Rejection {
             MALFORMED_REJECTION,
             MAYBE_EXECUTED,
         ];
-        self.is_from_handler() || codes.contains(&self.code.as_str())
+        self.origin == Origin::Handler || codes.contains(&self.code.as_str())
     }
 
     /// Encodes this rejection, with at most [`MAX_REJECTION_TEXT`] bytes of its code and of its message.
