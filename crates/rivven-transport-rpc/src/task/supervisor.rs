@@ -7,7 +7,7 @@ use std::{
     any::Any,
     collections::BTreeMap,
     future::poll_fn,
-    panic::{AssertUnwindSafe, resume_unwind},
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     sync::{Arc, Mutex, OnceLock},
 };
 
@@ -87,6 +87,13 @@ impl Supervisor {
         }
     }
 
+    /// Runs `work`, the loop of a thread that the node needs. A panic in it is a failure of the task `name`.
+    pub fn run_thread(&self, name: &'static str, work: impl FnOnce()) {
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| self.with_logger(work))) {
+            self.report(name, Some(panic_text(&*panic).to_owned()));
+        }
+    }
+
     /// Names of the essential tasks that run.
     #[must_use]
     pub fn running(&self) -> Vec<&'static str> {
@@ -119,10 +126,7 @@ impl Supervisor {
         let entry = self.enter(name, planted);
         Box::pin(async move {
             let supervisor = &entry.supervisor;
-            let polling = poll_fn(|context| match supervisor.0.logger.get() {
-                None => task.poll_unpin(context),
-                Some(logger) => dispatcher::with_default(logger, || task.poll_unpin(context)),
-            });
+            let polling = poll_fn(|context| supervisor.with_logger(|| task.poll_unpin(context)));
             let running = polling.map(|ended| ended.unwrap_or_else(|_| resume_unwind(Box::new("planted"))));
             let ended = AssertUnwindSafe(running).catch_unwind().await;
             ended.unwrap_or_else(|panic| {
@@ -130,6 +134,13 @@ impl Supervisor {
                 resume_unwind(panic)
             })
         })
+    }
+
+    fn with_logger<T>(&self, work: impl FnOnce() -> T) -> T {
+        match self.0.logger.get() {
+            None => work(),
+            Some(logger) => dispatcher::with_default(logger, work),
+        }
     }
 
     fn enter(&self, name: &'static str, planted: AbortHandle) -> Entry {

@@ -49,6 +49,16 @@ async fn other_ends_are_no_failures() {
     assert!(tasks.supervisor().running().is_empty());
 }
 
+#[test]
+fn the_panic_of_a_thread_is_a_failure_and_its_end_is_none() {
+    let supervisor = Supervisor::default();
+    supervisor.run_thread("writer", || {});
+    assert_eq!(supervisor.failure(), None);
+    supervisor.run_thread("writer", || panic!("planted"));
+    let failure = supervisor.failure().unwrap();
+    assert_eq!(failure.to_string(), "the task `writer` has panicked: planted");
+}
+
 /// Logger that cannot write.
 struct Broken;
 
