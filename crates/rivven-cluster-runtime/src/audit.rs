@@ -24,7 +24,7 @@ use rivven_cluster_config::{
     settings::{AuditConfig, AuditOutput},
     validate::CheckedConfig,
 };
-use rivven_transport::{Refused, Router};
+use rivven_transport::{Refused, Router, Supervisor};
 use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::{NodeId, internal::lock};
 use tokio::{
@@ -59,6 +59,7 @@ struct Shared {
     /// Queue of the writer, which the first entry starts. `None` if its thread could not be started.
     queue: OnceLock<Option<SyncSender<Message>>>,
     counters: Arc<Counters>,
+    supervisor: Supervisor,
 }
 
 impl fmt::Debug for Shared {
@@ -77,18 +78,23 @@ impl AuditLog {
         if is_simulated {
             audit.output = AuditOutput::Off;
         }
-        let log = Self::new(config.node_id, audit);
+        let log = Self::supervised(config.node_id, audit, router.lifecycle().supervisor().clone());
         let observer = log.clone();
         router.observe_refusals(move |refused| observer.refused(refused));
         log
     }
 
     pub(crate) fn new(node: NodeId, config: AuditConfig) -> Self {
+        Self::supervised(node, config, Supervisor::default())
+    }
+
+    fn supervised(node: NodeId, config: AuditConfig, supervisor: Supervisor) -> Self {
         Self(Arc::new(Shared {
             node,
             config,
             queue: OnceLock::new(),
             counters: Arc::default(),
+            supervisor,
         }))
     }
 
@@ -152,7 +158,8 @@ impl AuditLog {
         let (queue, entries) = sync_channel(QUEUE);
         let writer = Writer::new(self.0.node, &self.0.config.output, Arc::clone(&self.0.counters));
         let thread = std::thread::Builder::new().name("audit".into());
-        match thread.spawn(move || writer.run(&entries)) {
+        let supervisor = self.0.supervisor.clone();
+        match thread.spawn(move || supervisor.run_thread("audit-writer", || writer.run(&entries))) {
             Ok(_) => Some(queue),
             Err(error) => {
                 let cause = format!("the audit log has no thread to write it: {error}; restart the node");

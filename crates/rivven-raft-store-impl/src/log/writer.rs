@@ -1,6 +1,8 @@
 //! Writer of a log: collects queued operations, writes them as one batch, syncs once, and notifies the callers.
 
 use std::{
+    io,
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::{Arc, mpsc::Receiver},
     time::Duration,
 };
@@ -62,6 +64,18 @@ impl<C: RaftTypeConfig> Writer<C> {
 
     /// Runs the writer thread until all senders are gone and the queue is empty.
     pub(super) fn run(mut self, queue: &Receiver<Queued<C>>) {
+        if catch_unwind(AssertUnwindSafe(|| self.serve_all(queue))).is_ok() {
+            return self.close();
+        }
+        // Without this error, later appends would wait for ever. The file is left as after a crash.
+        let error = redb::Error::Io(io::Error::other("the thread that writes the log panicked"));
+        let cause = self.shared.fail(StoreError::from_redb(&self.shared.path, error));
+        for (op, _permit) in queue {
+            fail_all(vec![op.completion], &cause);
+        }
+    }
+
+    fn serve_all(&mut self, queue: &Receiver<Queued<C>>) {
         loop {
             match queue::wait(queue, self.idle_timeout()) {
                 Next::Op(waiting) => self.serve(waiting, queue),
@@ -69,7 +83,6 @@ impl<C: RaftTypeConfig> Writer<C> {
                 Next::Closed => break,
             }
         }
-        self.close();
     }
 
     /// Starts to poll for pending committed ids, so that they need not wake the writer.

@@ -1,6 +1,13 @@
 //! Tests of group commit: one sync per batch, and no additional sync for a committed id while others write.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Context, Wake, Waker},
+    time::Duration,
+};
 
 use openraft::{RaftLogReader, storage::RaftLogStorage};
 use rivven_raft_store::LogOptions;
@@ -140,4 +147,43 @@ async fn a_committed_id_rides_with_whatever_is_written_next() {
     let mut left = Store::open_with_backend(Disk::with(disk.durable()), "disk", inline()).unwrap();
     assert_eq!(left.read_committed().await.unwrap(), Some(log_id(1, 4)));
     assert_eq!(left.reader().read_vote().await.unwrap(), Some(vote(2)));
+}
+
+/// Waker that panics in the thread that completes an operation.
+#[derive(Default)]
+struct Panics(AtomicBool);
+
+impl Wake for Panics {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Release);
+        panic!("planted");
+    }
+}
+
+#[tokio::test]
+async fn a_panic_of_the_writer_fails_later_appends() {
+    let disk = Disk::default();
+    let mut store = Store::open_with_backend(disk.clone(), "disk", threaded()).unwrap();
+    let release = disk.hold_syncs();
+    let panics = Arc::new(Panics::default());
+    let waker = Waker::from(Arc::clone(&panics));
+    let first_vote = vote(1);
+    let mut saving = Box::pin(store.save_vote(&first_vote));
+    assert!(
+        saving
+            .as_mut()
+            .poll(&mut Context::from_waker(&waker))
+            .is_pending()
+    );
+    drop(release);
+    while !panics.0.load(Ordering::Acquire) {
+        tokio::task::yield_now().await;
+    }
+    drop(saving);
+    let appended = tokio::time::timeout(Duration::from_secs(60), append(&mut store, entries(1, 0..1))).await;
+    let error = appended.unwrap().unwrap_err().to_string();
+    assert!(
+        error.contains("the thread that writes the log panicked"),
+        "{error}"
+    );
 }
