@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
+use futures_util::{StreamExt as _, stream};
 use rivven_cluster::{Cluster, ClusterConfig, Phase};
 use rivven_log::{Log, LogOptions, SegmentStore};
 use rivven_state::prelude::*;
@@ -10,6 +11,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Number of nodes that are tried at once. Each spends most of its time waiting for timers.
+const NODES_AT_ONCE: usize = 8;
 
 /// One loop of each part of a node, so that a part whose tasks report elsewhere is noticed.
 const OF_EACH_PART: [&str; 14] = [
@@ -112,12 +116,10 @@ async fn a_panic_in_any_loop_stops_the_node_and_a_shutdown_is_no_failure() {
     node.shutdown().await;
     assert_eq!(node.lifecycle().supervisor().failure(), None);
 
-    let mut stopped = BTreeSet::new();
-    for name in names {
-        if stops_at_a_panic_in(name).await {
-            stopped.insert(name);
-        }
-    }
+    let trials =
+        stream::iter(names).map(|name| async move { stops_at_a_panic_in(name).await.then_some(name) });
+    let results: Vec<_> = trials.buffer_unordered(NODES_AT_ONCE).collect().await;
+    let stopped = BTreeSet::from_iter(results.into_iter().flatten());
     assert!(stopped.is_superset(&OF_EACH_PART.into()), "{stopped:?}");
     assert!(stopped.len() >= 50, "{stopped:?}");
 }

@@ -1,4 +1,4 @@
-//! A node whose task has failed.
+//! A node whose task has failed, or whose Raft has stopped.
 
 use std::time::Duration;
 
@@ -22,4 +22,20 @@ async fn a_node_without_its_controller_gives_up_all_leadership() {
 
     rig.restart(1).await;
     rig.healthy().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_whose_raft_has_stopped_loses_all_leadership() {
+    let rig = healthy_cluster(3).await;
+    rig.topic(3, 2).await;
+    rig.healthy().await;
+    assert!(rig.node(2).partitions().assignments().leaders_of(1) > 0);
+
+    rig.machine(1).log().cut_power();
+    // The write makes the leader notice its disk, so it may fail.
+    let _ = rig.node(2).kv().put("k", "v").await;
+    sleep(Duration::from_secs(30)).await;
+    assert!(rig.node(1).liveness().iter().any(|check| !check.ok));
+    assert!(matches!(rig.node(2).status().controller, Some(2 | 3)));
+    assert_eq!(rig.node(2).partitions().assignments().leaders_of(1), 0);
 }

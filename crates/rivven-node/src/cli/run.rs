@@ -68,11 +68,17 @@ pub(crate) fn run(args: &RunArgs, out: &mut Output) -> Result<(), Failure> {
         #[cfg(unix)]
         open_files::raise_limit();
         let reload = Reload::new(hangup, args.clone(), loaded, replace_filter);
-        serve(config.effective(), stop, reload).await
+        serve(config.effective(), stop, reload, &Lifecycle::default()).await
     })
 }
 
-async fn serve(config: ClusterConfig, mut stop: Stop, reload: Reload) -> Result<(), Failure> {
+/// Runs the node until it is to stop or has failed. The program's own loops report their failure to `own`.
+async fn serve(
+    config: ClusterConfig,
+    mut stop: Stop,
+    reload: Reload,
+    own: &Lifecycle,
+) -> Result<(), Failure> {
     // Ports are bound before anything is written, so that a port in use leaves no files behind.
     let needs_tls = !config.admin.address.ip().is_loopback() && !config.admin.insecure;
     let admin = bind_health(config.admin.address).await?;
@@ -92,8 +98,7 @@ async fn serve(config: ClusterConfig, mut stop: Stop, reload: Reload) -> Result<
         // An error means that the sender was dropped, which also stops the servers.
         let _ = stopped.wait_for(|stopped| *stopped).await;
     };
-    let own = Lifecycle::default();
-    let servers = TaskGroup::current().supervised_by(&own);
+    let servers = TaskGroup::current().supervised_by(own);
     let until = until_stopped(stopped.clone());
     if needs_tls {
         servers.spawn_loop("admin-port", startup.clone().serve_admin_tls(admin, until));
@@ -142,7 +147,7 @@ async fn serve(config: ClusterConfig, mut stop: Stop, reload: Reload) -> Result<
     );
     let mut supervisor = Supervisor::from_env();
     supervisor.started(&cluster);
-    let result = wait_for_stop(&cluster, &own, &mut stop, &mut supervisor).await;
+    let result = wait_for_stop(&cluster, own, &mut stop, &mut supervisor).await;
     supervisor.stopping();
     // The API serves until the node has handed over its work, so that pending requests are answered.
     shut_down(&cluster, &mut stop).await;
@@ -306,6 +311,38 @@ impl From<BindError> for Failure {
         match &error {
             BindError::NotLoopback(_) => Self::usage(error.code(), &error),
             _ => Self::runtime(error.code(), &error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_panic_in_a_loop_of_the_program_ends_it_with_the_cause() {
+        for name in ["admin-port", "health-port", "reload"] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+            config.admin.address.set_port(0);
+            config.admin.health_address.set_port(0);
+            let hangup = Hangup::listen().unwrap();
+            let reload = Reload::new(hangup, RunArgs::default(), config.clone(), Box::new(|_| Ok(())));
+            let own = Lifecycle::default();
+            let planting = async {
+                while !own.supervisor().running().contains(&name) {
+                    tokio::task::yield_now().await;
+                }
+                own.supervisor().plant_panic(name);
+                std::future::pending().await
+            };
+            let serving = Box::pin(serve(config.effective(), Stop::listen().unwrap(), reload, &own));
+            let failure = tokio::select! {
+                served = serving => served.unwrap_err(),
+                () = planting => unreachable!("it never ends"),
+            };
+            assert_eq!(failure.code(), "node-failed", "{failure}");
+            assert!(failure.to_string().contains(name), "{failure}");
         }
     }
 }
