@@ -10,7 +10,10 @@ use std::path::{Path, PathBuf};
 
 use rivven_cluster_client::{Kv, ReadError};
 use rivven_raft::Consistency;
-use rivven_types::{NodeId, internal::SplitMix64};
+use rivven_types::{
+    NodeId,
+    internal::{ShellCommand, SplitMix64},
+};
 
 const PREFIX: &str = "rivven/backups/volumes/";
 
@@ -23,8 +26,8 @@ const MACHINE_ID: &str = "/etc/machine-id";
 pub enum VolumeError {
     /// Earlier backups went to a volume that is not mounted.
     #[error(
-        "no volume is mounted at {}, where earlier backups went to one; mount it. If it is gone for good, run `rivven-node kv \
-         delete {key}`", mount_point.display()
+        "no volume is mounted at {}, where earlier backups went to one; mount it. If it is gone for good, run `{}`",
+        mount_point.display(), ShellCommand::new("rivven-node kv delete").operand(key)
     )]
     Absent {
         /// Place of the volume.

@@ -142,16 +142,18 @@ fn restore_keys(
     }
     target.restore(&file, origin, out)?;
     if has_records {
-        let dir = shell_quoted(&directory.path.to_string_lossy());
-        let until = args.records.until.map(|until_ms| format!(" --until @{until_ms}"));
-        let ca = origin
-            .ca
-            .as_ref()
-            .map(|ca| format!(" --ca {}", shell_quoted(&ca.to_string_lossy())));
-        let unsigned = args.records.proof.unsigned.then(|| " --unsigned".to_owned());
-        let options = String::from_iter(until.into_iter().chain(ca).chain(unsigned));
+        let mut command = ShellCommand::new("rivven-node backup restore").operand(directory.path.display());
+        if let Some(until_ms) = args.records.until {
+            command = command.option("--until", format_args!("@{until_ms}"));
+        }
+        if let Some(ca) = &origin.ca {
+            command = command.option("--ca", ca.display());
+        }
+        if args.records.proof.unsigned {
+            command = command.words("--unsigned");
+        }
         out.line(format_args!(
-            "once all nodes are ready, restore the records: `rivven-node backup restore {dir}{options}`"
+            "once all nodes are ready, restore the records: `{command}`"
         ));
     }
     let instead = if has_records { " instead" } else { "" };
