@@ -186,9 +186,11 @@ impl TaskGroup {
     fn blocking_boxed<T: Send + 'static>(&self, work: Box<dyn FnOnce() -> T + Send>) -> JoinHandle<T> {
         let Some(process) = &self.process else {
             let counted = self.counted();
+            // A loop that waits for this work would fail with it.
+            let supervisor = self.supervisor.clone();
             let work = move || {
                 let _counted = counted;
-                work()
+                supervisor.with_logger(work)
             };
             return self.tracker.spawn_blocking_on(work, &self.handle);
         };

@@ -80,7 +80,7 @@ impl Supervisor {
         }
     }
 
-    /// Keeps a panic of the program's logger away from the essential tasks, so that it costs only the log line.
+    /// Keeps a panic of the program's logger away from essential tasks and blocking work, so that it costs only the log line.
     pub fn contain_logger(&self) {
         if !dispatcher::get_default(Dispatch::is::<NoSubscriber>) {
             self.0.logger.get_or_init(|| forward_to_program(|_| false));
@@ -136,7 +136,7 @@ impl Supervisor {
         })
     }
 
-    fn with_logger<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub(super) fn with_logger<T>(&self, work: impl FnOnce() -> T) -> T {
         match self.0.logger.get() {
             None => work(),
             Some(logger) => dispatcher::with_default(logger, work),

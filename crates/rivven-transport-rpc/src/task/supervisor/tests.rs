@@ -91,3 +91,15 @@ async fn a_contained_logger_fails_no_task() {
         assert_eq!(tasks.supervisor().failure().is_none(), is_contained);
     }
 }
+
+#[tokio::test]
+async fn blocking_work_logs_to_the_contained_logger() {
+    let _logger = tracing::subscriber::set_default(Broken);
+    let tasks = TaskGroup::current();
+    tasks.supervisor().contain_logger();
+    let logged = tasks.blocking(|| {
+        tracing::error!("a line");
+        !dispatcher::get_default(Dispatch::is::<NoSubscriber>)
+    });
+    assert!(logged.await.unwrap());
+}
