@@ -141,6 +141,7 @@ async fn a_new_founding_with_a_longer_log_deletes_no_backup_of_the_earlier_one()
             rig.boot(1).await;
         } else {
             rig.restart_on(Machine::new(1)).await;
+            rig.order_founding(1);
         }
         rig.healthy().await;
         for _ in 0..writes {

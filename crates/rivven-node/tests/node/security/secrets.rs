@@ -83,6 +83,7 @@ impl Fixture {
                 config.raft.peers.clear();
                 config.gossip.known_peers.clear();
                 fs::write(&file, config.to_yaml()).unwrap();
+                rivven_cluster::offline::order_founding(&thief.spec().data_dir).unwrap();
                 thief.start().unwrap();
                 ready(&thief).await;
                 let backup = self.files.path().join("forged");
