@@ -1,14 +1,14 @@
 //! Admission: a node joins only if an operator has named it.
 //!
 //! `member add` names a node in the replicated state. Other acts of an operator name nodes too, and the leader copies
-//! those [names](implied_names) there. From the first copy on, the replicated state refuses every other node.
+//! those names there. From the first copy on, the replicated state refuses every other node.
 //!
 //! The copy needs feature level 10. Until then, each member checks the requests that it gets, since the leader may run
 //! an earlier release.
 
 use std::{collections::BTreeSet, time::Duration};
 
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_state::{machine::ClusterState, published::Published};
 use rivven_raft::{
     Consistency, RaftNode, Role,
     internal::{ClusterHooks as _, Records},
@@ -21,17 +21,25 @@ use crate::{ProblemKind, context::Context, founding::Founders, raft_handle::Raft
 /// Method by which a node asks to join.
 pub(crate) const JOIN_METHOD: &str = "raft.membership";
 
-/// Interval at which the leader looks for new names.
-const INTERVAL: Duration = Duration::from_millis(300);
+/// Interval at which the leader repeats the copy, which may have failed, or have lacked its feature level.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Copies names into the replicated state whenever this node leads. Never returns.
-pub(crate) async fn follow_names(raft: &RaftHandle, context: &Context) {
-    let node = raft.started().await;
+pub async fn follow_names(node: &RaftNode<ClusterState>, context: &Context, published: &Published) {
+    let watch = node.watch();
+    let mut tokens = published.subscribe_join_tokens();
     loop {
-        if node.watch().leadership().role == Role::Leader {
-            record_names(&node, &context.founders).await;
+        let leadership = watch.leadership();
+        if leadership.role != Role::Leader {
+            watch.leadership_changed(leadership).await;
+            continue;
         }
-        context.pause(INTERVAL).await;
+        record_names(node, &context.founders).await;
+        tokio::select! {
+            biased;
+            Ok(()) = tokens.changed() => {}
+            () = context.pause(RETRY_INTERVAL) => {}
+        }
     }
 }
 

@@ -95,6 +95,11 @@ impl Published {
         Arc::clone(&self.join_tokens.borrow())
     }
 
+    /// Receiver of every change of [`Self::join_tokens`].
+    pub fn subscribe_join_tokens(&self) -> watch::Receiver<Arc<TokenBook>> {
+        self.join_tokens.subscribe()
+    }
+
     pub(crate) fn publish_memory(&self, limits: &Arc<MemoryLimits>) {
         publish(&self.memory, limits);
     }

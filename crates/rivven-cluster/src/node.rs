@@ -30,7 +30,9 @@ use rivven_cluster_health::{
 };
 use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{
-    BuiltInRows, StartError, backup,
+    BuiltInRows, StartError,
+    admission::follow_names,
+    backup,
     bootstrap::{self, HostParts},
     certificates,
     context::{Context, OpenedParts},
@@ -303,6 +305,7 @@ impl LocalNode {
                 ("monitor", monitor.watch(&node).boxed()),
                 ("registration", registration.boxed()),
                 ("members", members::run(raft, context, published).boxed()),
+                ("admission", follow_names(&node, context, published).boxed()),
                 ("memory", memory.boxed()),
                 ("revocations", revocation::run(raft, context, published).boxed()),
                 ("token-uses", api_tokens::run(raft, &token_uses).boxed()),

@@ -20,7 +20,6 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_
 use super::{MAX_CALLING_MEMBERS, ring_meta::RingMeta};
 use crate::{
     ProblemKind,
-    admission::follow_names,
     bootstrap::introduce_to,
     context::Context,
     founding::{Starts, other_side::STOPPED_AFTER},
@@ -49,15 +48,8 @@ const MAX_COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 // A missed comparison must not let an old node serve again while the recovered cluster runs.
 const _: () = assert!(3 * MAX_COMPARE_INTERVAL.as_millis() <= STOPPED_AFTER.as_millis());
 
-/// Follows the registered nodes, the membership, and the names of nodes that may join. Never returns.
+/// Follows the registered nodes and the membership. Never returns.
 pub async fn run(raft: &RaftHandle, context: &Context, published: &Published) {
-    tokio::join!(
-        follow_members(raft, context, published),
-        follow_names(raft, context)
-    );
-}
-
-async fn follow_members(raft: &RaftHandle, context: &Context, published: &Published) {
     let mut dialled = BTreeMap::new();
     loop {
         follow_addresses(context, published, &mut dialled);
