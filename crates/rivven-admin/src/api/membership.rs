@@ -17,6 +17,10 @@ pub struct MembershipBody {
     pub quorum: QuorumBody,
     /// Members, and nodes that may join, sorted by id.
     pub members: Vec<MembershipMemberBody>,
+    /// Further node ids that may join: those of `cert init` and of used join tokens, and members from before a restore or
+    /// a recovery.
+    #[serde(default)]
+    pub named: Vec<NodeId>,
     /// Removed node ids, which may not rejoin.
     pub removed: Vec<NodeId>,
     /// Next step of the leader; `null` if the membership is as configured.

@@ -30,6 +30,7 @@ pub(crate) fn list(_: &mut Params<'_>) -> Prepared<MembershipBody> {
             index: view.index,
             quorum: quorum(&view.quorum),
             members: view.members.into_iter().map(member).collect(),
+            named: view.named.into_iter().collect(),
             removed: view.removed.into_iter().collect(),
             next: view.next.as_ref().map(step),
             waits: waits(&view.holds),

@@ -206,6 +206,9 @@ fn show_members(ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
     out.table(member_table(&view, certificates.as_ref(), is_wide));
     out.line("");
     out.line(quorum_line("quorum", &view.quorum));
+    if !view.named.is_empty() {
+        out.line(format_args!("may join {}", joined(&view.named, ", ")));
+    }
     if !view.removed.is_empty() {
         out.line(format_args!("removed  {}", joined(&view.removed, ", ")));
     }

@@ -26,6 +26,7 @@ impl View {
             index,
             members: members.into_iter().map(|node| info(self, policy, node)).collect(),
             removed: self.records.removed(),
+            named: self.records.named(),
             quorum: self.quorum(&self.voters(), policy),
             next: next.step,
             holds: next.holds,

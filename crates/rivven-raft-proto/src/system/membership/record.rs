@@ -264,6 +264,11 @@ impl Records {
         self.names.are_required
     }
 
+    /// Ids that may join, and have no record yet.
+    pub fn named(&self) -> BTreeSet<NodeId> {
+        self.names.nodes.clone()
+    }
+
     /// Whether `node` has a record or a name.
     pub(crate) fn is_named(&self, node: NodeId) -> bool {
         self.members.contains_key(&node) || self.names.nodes.contains(&node)

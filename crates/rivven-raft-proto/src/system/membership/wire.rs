@@ -77,6 +77,11 @@ pub struct MembershipView {
     pub members: Vec<MemberInfo>,
     /// Removed node ids, which cannot join again until an operator allows it.
     pub removed: BTreeSet<NodeId>,
+    /// Further ids that may join, as the asked node knows them: those of `cert init` and of used join tokens, and the
+    /// members from before a restore or a recovery.
+    // Not sent, because earlier releases could not read the view.
+    #[serde(skip)]
+    pub named: BTreeSet<NodeId>,
     /// State of the voters.
     pub quorum: QuorumState,
     /// Next step, if one is pending.

@@ -16,7 +16,7 @@ use rivven_raft_proto::{
 };
 use rivven_transport_rpc::{CallCtx, CallError, Outcome, Transport};
 use rivven_types::{InstanceId, NodeId};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::{
     RaftNode,
@@ -32,6 +32,9 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Code with which the check of callers of a member refuses a node that asks to join.
 const NOT_LET_IN: &str = "not-let-in";
+
+/// Time limit for reading the named ids from the local state, which a blocked state machine keeps locked.
+const NAMES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Interval at which the progress of a change is polled.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
@@ -237,7 +240,16 @@ impl Inner {
     fn membership(&self) -> BoxFuture<'_, Result<MembershipView, MemberError>> {
         async move {
             match self.ask(&WireAsk::View, ASK_TIMEOUT).await? {
-                WireAnswer::View(view) => Ok(*view),
+                WireAnswer::View(view) => {
+                    let mut view = *view;
+                    let named = self.shared.read_system(|system| system.members.named());
+                    if let Ok(mut named) = timeout(NAMES_TIMEOUT, named).await {
+                        // This node may lag behind the leader.
+                        named.retain(|node| view.member(*node).is_none() && !view.removed.contains(node));
+                        view.named = named;
+                    }
+                    Ok(view)
+                }
                 other => Err(unexpected(&other)),
             }
         }
