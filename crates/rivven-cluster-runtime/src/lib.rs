@@ -4,7 +4,7 @@
 //! family, which require exactly this version, and may change in any release.
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
-pub mod admission;
+mod admission;
 pub mod audit;
 pub mod backup;
 pub mod bootstrap;

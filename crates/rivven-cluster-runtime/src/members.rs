@@ -11,6 +11,7 @@ use rivven_swim::{MemberState, MemberView, SwimNode};
 use rivven_types::NodeId;
 use serde::Serialize;
 
+pub use crate::admission::follow_names;
 pub use changes::{change_membership, plan_membership};
 pub use peer_check::{PeerCheck, may_register};
 pub use watch::{compare_foundings, run, watch_gossip};

@@ -30,9 +30,7 @@ use rivven_cluster_health::{
 };
 use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{
-    BuiltInRows, StartError,
-    admission::follow_names,
-    backup,
+    BuiltInRows, StartError, backup,
     bootstrap::{self, HostParts},
     certificates,
     context::{Context, OpenedParts},
@@ -305,7 +303,7 @@ impl LocalNode {
                 ("monitor", monitor.watch(&node).boxed()),
                 ("registration", registration.boxed()),
                 ("members", members::run(raft, context, published).boxed()),
-                ("admission", follow_names(&node, context, published).boxed()),
+                ("names", members::follow_names(&node, context, published).boxed()),
                 ("memory", memory.boxed()),
                 ("revocations", revocation::run(raft, context, published).boxed()),
                 ("token-uses", api_tokens::run(raft, &token_uses).boxed()),
