@@ -8,7 +8,7 @@
 
 use std::path::{Path, PathBuf};
 
-use rivven_cluster_client::{Kv, ReadError};
+use rivven_cluster_client::{KeyRange, Kv, ReadError};
 use rivven_raft::Consistency;
 use rivven_types::{
     NodeId,
@@ -16,6 +16,9 @@ use rivven_types::{
 };
 
 const PREFIX: &str = "rivven/backups/volumes/";
+
+/// Number of volumes that the cluster remembers of commands, which may run on a new machine each time.
+const MAX_JOB_VOLUMES: usize = 256;
 
 /// File that tells machines apart, since each has its own mounts.
 const MACHINE_ID: &str = "/etc/machine-id";
@@ -116,10 +119,12 @@ impl BackupVolume {
         }
         if let Some((key, value)) = self.entry()
             && !is_stored(kv, &key).await?
-            && let Err(error) = kv.put(key, value).await
         {
-            // A cluster that takes no writes needs its backup most. The next run repeats this.
-            tracing::warn!(%error, "the cluster has not learned of the volume of this backup");
+            forget_oldest_job(kv).await;
+            if let Err(error) = kv.put(key, value).await {
+                // A cluster that takes no writes needs its backup most. The next run repeats this.
+                tracing::warn!(%error, "the cluster has not learned of the volume of this backup");
+            }
         }
         Ok(())
     }
@@ -134,6 +139,22 @@ impl BackupVolume {
             Some(node) => format!("{PREFIX}node-{node}-{hash:016x}"),
             None => format!("{PREFIX}job-{hash:016x}"),
         }
+    }
+}
+
+/// Makes room for one more volume of a command. The next new volume repeats a failure.
+async fn forget_oldest_job(kv: &Kv) {
+    let prefix = format!("{PREFIX}job-");
+    let range = KeyRange::prefix(&prefix);
+    let Ok(page) = kv
+        .page(&range, None, MAX_JOB_VOLUMES, Consistency::Linearizable)
+        .await
+    else {
+        return;
+    };
+    let oldest = page.entries.iter().min_by_key(|(_, entry)| entry.mod_revision);
+    if let Some((key, _)) = oldest.filter(|_| page.entries.len() >= MAX_JOB_VOLUMES) {
+        drop(kv.delete(key.as_str()).await);
     }
 }
 
