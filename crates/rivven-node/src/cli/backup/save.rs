@@ -9,6 +9,7 @@ use std::{
 use clap::Args;
 use rivven_backup::{ArchiveError, Progress, Saved};
 use rivven_cluster::{
+    NodeHealth,
     disk::{self, File},
     lifecycle::{BackupKind, BackupNote, BackupOutlook, BackupRun, BackupSeries, BackupVolume, SavedBackup},
     unix_ms,
@@ -177,6 +178,9 @@ async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Re
                 .await?)
         };
         saved_records = Some(Box::pin(save).await);
+    } else if are_holders_silent(&health.nodes) && !session.topics().await?.is_empty() {
+        let message = "no node that holds a partition answers, so the backup may lack records; start these nodes, and save again";
+        saved_records = Some(Err(Failure::runtime("backup-incomplete", message)));
     }
     let mut notes = session
         .admin
@@ -192,6 +196,12 @@ async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Re
         records: saved_records,
         warnings,
     })
+}
+
+/// Whether some nodes hold partitions, and none of them has told whether it stores records.
+fn are_holders_silent(nodes: &[NodeHealth]) -> bool {
+    let mut holders = nodes.iter().filter(|node| node.partitions_held > 0).peekable();
+    holders.peek().is_some() && holders.all(|node| !node.answers || node.cause.is_some())
 }
 
 /// Creates the directory, and keeps other runs out of the series until the file is dropped.
@@ -261,4 +271,22 @@ async fn save_keys(series: &BackupSeries, args: &SaveArgs) -> Result<(SavedBacku
     };
     // Frees the space after a failure. The next run removes the file too.
     Box::pin(save).await.inspect_err(|_| drop(disk::remove(&partial)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_are_in_doubt_only_while_no_holder_of_a_partition_answers() {
+        let node = |partitions_held, answers| {
+            let mut node = NodeHealth::default();
+            node.partitions_held = partitions_held;
+            node.answers = answers;
+            node
+        };
+        assert!(are_holders_silent(&[node(0, true), node(3, false)]));
+        assert!(!are_holders_silent(&[node(3, true), node(3, false)]));
+        assert!(!are_holders_silent(&[node(0, true), node(0, false)]));
+    }
 }
