@@ -37,8 +37,12 @@ pub struct Selection {
     /// record whose timestamp is at or after this time.
     pub until_ms: Option<u64>,
     /// If set, only a backup is read that a node or an operator under these authorities has signed. A stream shows that
-    /// only at its end.
+    /// only at its end. A restore needs them, unless [`Self::accepts_any_signer`] is set.
     pub authorities: Option<Authorities>,
+    /// Whether data that no signature covers is read too. A signature that exists is still checked. Default `false`.
+    pub accepts_unsigned: bool,
+    /// Whether the backup may be restored without [`Self::authorities`], because they are lost. Default `false`.
+    pub accepts_any_signer: bool,
     /// Whether a topic is read from an earlier backup if files of the selected one are missing or short, as in a copy
     /// that was made during a save. [`Archive::skipped`] then names them. Default `false`.
     pub skips_unfinished: bool,
@@ -52,6 +56,8 @@ impl RefUnwindSafe for Selection {}
 pub struct Archive {
     pub(crate) manifest: Manifest,
     pub(crate) until_ms: Option<u64>,
+    /// Whether its origin is checked, or the caller has waived that.
+    pub(crate) may_be_restored: bool,
     source: Source,
     /// Whether no topics were named.
     is_whole: bool,
@@ -71,6 +77,7 @@ impl Archive {
     pub fn open(dir: &Path, selection: &Selection) -> Result<Self, ArchiveError> {
         let mut layout = Layout::of(dir);
         layout.authorities.clone_from(&selection.authorities);
+        layout.accepts_unsigned = selection.accepts_unsigned;
         let all = layout.expected_manifests()?;
         let mut names = all.clone();
         if let Some(number) = selection.backup {
@@ -92,7 +99,7 @@ impl Archive {
         if selection.skips_unfinished {
             skipped.extend(replace_unfinished(&layout, &all, &mut manifest.topics));
         }
-        if selection.authorities.is_some() {
+        if selection.authorities.is_some() && !selection.accepts_unsigned {
             manifest
                 .topics
                 .iter()
@@ -102,6 +109,7 @@ impl Archive {
         Ok(Self {
             manifest,
             until_ms: selection.until_ms,
+            may_be_restored: selection.allows_restore(),
             source,
             is_whole: selection.topics.is_empty(),
             skipped,
@@ -124,10 +132,16 @@ impl Archive {
                 "numbered backups, as a directory has",
             ));
         }
-        let (reader, manifest) = StreamReader::begin(input, name, selection.authorities.clone())?;
+        let (reader, manifest) = StreamReader::begin(
+            input,
+            name,
+            selection.authorities.clone(),
+            selection.accepts_unsigned,
+        )?;
         Ok(Self {
             manifest: selection.choose(name, [Ok(manifest)])?,
             until_ms: selection.until_ms,
+            may_be_restored: selection.allows_restore(),
             source: Source::Stream(reader),
             is_whole: selection.topics.is_empty(),
             skipped: Vec::new(),
@@ -159,10 +173,9 @@ impl Archive {
         let Source::Directory(DirectoryReader { layout, .. }) = &self.source else {
             return Vec::new();
         };
-        let others = Vec::from_iter(other_dirs.iter().map(|dir| {
-            let mut other = Layout::of(dir);
-            other.authorities.clone_from(&layout.authorities);
-            other
+        let others = Vec::from_iter(other_dirs.iter().map(|dir| Layout {
+            root: dir.clone(),
+            ..layout.clone()
         }));
         let compared = iter::once(layout).chain(&others).flat_map(|layout| {
             // A backup whose manifest cannot be read cannot be restored either.
@@ -328,6 +341,10 @@ impl fmt::Debug for Archive {
 }
 
 impl Selection {
+    const fn allows_restore(&self) -> bool {
+        self.authorities.is_some() || self.accepts_any_signer
+    }
+
     /// For each selected topic, chooses the backup to read it from. `manifests` must be ordered newest first.
     ///
     /// By default, a topic is read from the newest backup that contains it. If `until_ms` is set, the oldest backup

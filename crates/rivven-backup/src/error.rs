@@ -50,6 +50,11 @@ pub enum ArchiveError {
         /// Part that has no signature.
         cause: String,
     },
+    /// A restore was asked for a backup whose origin nobody checks.
+    #[error(
+        "nothing checks who wrote the backup; set `Selection::authorities` to those of the cluster that it is from"
+    )]
+    NoAuthority,
     /// The directory or stream lacks the requested backup or topic, or was written by a later release.
     #[error("{} has no {wanted}; `rivven-node backup list DIR` shows what a directory has", path.display())]
     NotFound {
@@ -129,6 +134,7 @@ impl ArchiveError {
             Self::Damaged { .. } => "backup-damaged",
             Self::NotAuthentic { .. } => "backup-not-authentic",
             Self::NotSigned { .. } => "backup-not-signed",
+            Self::NoAuthority => "backup-authority-unusable",
             Self::NotFound { .. } => "backup-not-found",
             Self::Changed { .. } => "records-changed",
             Self::Log { cause, .. } => cause.code(),

@@ -69,13 +69,17 @@ impl Backups {
     /// after you remove its [`rivven_log::RESTORING_SETTING`].
     ///
     /// # Errors
-    /// Returns an [`ArchiveError`] if the restore fails. Existing records are never replaced.
+    /// Returns an [`ArchiveError`] if the restore fails, or if `archive` was opened without
+    /// [`authorities`](crate::Selection::authorities). Existing records are never replaced.
     pub async fn restore(
         &self,
         archive: Archive,
         targets: &[RestoreTarget],
         progress: &Progress,
     ) -> Result<Vec<RestoredTopic>, ArchiveError> {
+        if !archive.may_be_restored {
+            return Err(ArchiveError::NoAuthority);
+        }
         let topics = archive.topics().to_vec();
         let mut partitions = BTreeMap::new();
         for (topic, target) in topics.iter().zip(targets) {
@@ -346,11 +350,11 @@ pub(crate) fn changed_offsets(
                 // the backup has none, use the offset of the first restored record.
                 Some(_) if id != topic.id => saved.remove(&number).or_else(|| Some(range.start.into())),
                 Some(offset) => {
-                    let has_valid_epoch =
-                        offset.epoch.is_none() || number < target.partitions_with_saved_epochs;
-                    let restored = restored_offset(offset, range.end);
-                    let fits = restored.position == offset.position && restored.metadata == offset.metadata;
-                    (!fits || !has_valid_epoch).then(|| offset.clone())
+                    let without_epochs = restored_offset(offset, u64::MAX);
+                    let is_cut = restored_offset(offset, range.end) != without_epochs;
+                    let has_valid_epochs =
+                        without_epochs == *offset || number < target.partitions_with_saved_epochs;
+                    (is_cut || !has_valid_epochs).then(|| offset.clone())
                 }
                 None => saved.remove(&number),
             };

@@ -99,6 +99,7 @@ pub(crate) struct StreamReader {
     position: u64,
     /// Set if the origin is checked.
     authorities: Option<Authorities>,
+    accepts_unsigned: bool,
     cluster_id: String,
     digest: Sha256,
 }
@@ -108,6 +109,7 @@ impl StreamReader {
         input: Box<dyn Read + Send>,
         name: &Path,
         authorities: Option<Authorities>,
+        accepts_unsigned: bool,
     ) -> Result<(Self, Manifest), ArchiveError> {
         let mut reader = Self {
             input,
@@ -115,6 +117,7 @@ impl StreamReader {
             checksum: 0,
             position: 0,
             authorities,
+            accepts_unsigned,
             cluster_id: String::new(),
             digest: Sha256::default(),
         };
@@ -144,7 +147,9 @@ impl StreamReader {
                 .map(Some)
                 .map_err(|_| self.damaged("a frame is malformed"));
         }
-        if let Some(authorities) = &self.authorities {
+        if let Some(authorities) = &self.authorities
+            && (signature.is_some() || !self.accepts_unsigned)
+        {
             let digest = std::mem::take(&mut self.digest);
             let signed = signature.map(|signature| Signed::check(signature, digest, Some(authorities)));
             let signed = signed

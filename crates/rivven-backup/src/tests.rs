@@ -417,6 +417,15 @@ fn a_list_of_failed_records_ends_with_the_restored_records() {
         let changes = changed_offsets(&topic, &target, ID, std::slice::from_ref(&(10..20)), present);
         assert_eq!(changes, listing(0, 20));
     }
+    // A list that fits is left alone, so the members of its group may keep running.
+    let changes = changed_offsets(
+        &topic,
+        &target,
+        ID,
+        std::slice::from_ref(&(10..20)),
+        listing(3, 18),
+    );
+    assert!(changes["g"].is_empty());
 }
 
 #[test]

@@ -32,6 +32,8 @@ pub(crate) struct Layout {
     pub(crate) root: PathBuf,
     /// If set, a manifest is read only if a node or an operator under these authorities has signed it.
     pub(crate) authorities: Option<Authorities>,
+    /// Whether data without a signature is read despite `authorities`.
+    pub(crate) accepts_unsigned: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,6 +88,7 @@ impl Layout {
         Self {
             root: root.to_owned(),
             authorities: None,
+            accepts_unsigned: false,
         }
     }
 
@@ -161,7 +164,7 @@ impl Layout {
     pub(crate) fn manifest(&self, name: ManifestName) -> Result<Manifest, ArchiveError> {
         let authorities = self.authorities.as_ref();
         let (manifest, signed) = self.signed_manifest(name, authorities)?;
-        if let Some(authorities) = authorities {
+        if let Some(authorities) = authorities.filter(|_| signed.is_some() || !self.accepts_unsigned) {
             require(
                 signed.as_ref(),
                 &manifest.cluster_id,

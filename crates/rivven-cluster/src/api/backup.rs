@@ -13,7 +13,7 @@ impl Cluster {
     /// Fails after 10 s without a quorum; [`Self::backup_stale`] needs none.
     ///
     /// Read it in chunks and store it; [`offline::verify_backup`](crate::offline::verify_backup) checks the file,
-    /// [`offline::restore`](crate::offline::restore) creates a new cluster from it. The backup contains no keys and no
+    /// [`offline::restore_from`](crate::offline::restore_from) creates a new cluster from it. The backup contains no keys and no
     /// certificates; values of the map are not encrypted. It is signed with the certificate of this node.
     ///
     /// The parts of the [services](crate::services) are added afterwards, within the same time again. Such a backup takes

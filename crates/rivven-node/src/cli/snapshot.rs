@@ -183,10 +183,11 @@ fn directory(file: &Path) -> &Path {
 }
 
 fn restore(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
-    let origin = args.proof.for_node(args.keep_certificates)?;
     let target = Target::load(args.config, args.tls_dir, args.data_dir, args.keep_certificates)?;
     let create_copy = || file_near(&target.data_dir());
-    pipe::read_backup(&args.file, create_copy, |file| target.restore(file, &origin, out))?;
+    pipe::read_backup(&args.file, create_copy, |file| {
+        target.restore(file, &args.proof.for_node(file, args.keep_certificates)?, out)
+    })?;
     out.line("if your program stores partition data: once all nodes have joined, run `rivven-node topic elect --all --reason restore`");
     out.line("if the records are lost too, run `rivven-node records restore DIR --fill` instead");
     Ok(())

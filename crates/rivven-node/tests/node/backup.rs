@@ -100,7 +100,7 @@ impl Restore {
         let mut command = program(["snapshot", "restore"]);
         command
             .arg(file)
-            .args(["--unsigned", "--config"])
+            .args(["--any-signer", "--config"])
             .arg(&self.spec.config);
         command.arg("--tls-dir").arg(&self.certs).arg("--data-dir");
         command.arg(data);

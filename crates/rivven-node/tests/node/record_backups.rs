@@ -334,12 +334,16 @@ async fn scheduled_backups_bring_back_keys_records_and_positions_after_all_disks
     site.run("cert issue --ca tls --operator ann");
     let config = site.0.0.node(1).unwrap().spec().config.display().to_string();
     let restore = format!("snapshot restore {keys} --config {config}");
-    fails(&mut site.command(&restore), 2, "backup-authority-unusable");
+    for words in [restore.clone(), format!("{restore} --unsigned")] {
+        fails(&mut site.command(&words), 2, "backup-authority-unusable");
+    }
     site.run(&format!("{restore} --ca old-tls"));
     site.0.0.start_all().unwrap();
     site.0.0.wait_ready(&[1, 2, 3], LIMIT).await.unwrap();
     let restore = format!("records restore {records} --fill --timeout 30s");
-    fails(&mut site.command(&restore), 1, "backup-not-authentic");
+    for words in [restore.clone(), format!("{restore} --unsigned")] {
+        fails(&mut site.command(&words), 1, "backup-not-authentic");
+    }
     site.run(&format!("{restore} --ca old-tls"));
 
     assert_eq!([site.read("orders"), site.read("paid")], expected);

@@ -1,6 +1,13 @@
 //! [`ProofArgs`]: decides which authority must have signed a backup that is restored.
 
+use std::path::Path;
+
 use clap::Args;
+use rivven_backup::Selection;
+use rivven_cluster::{
+    advice::shell_quoted,
+    offline::{self, OfflineError},
+};
 
 use crate::cli::{
     args::origin::OriginArgs, failure::Failure, kv::connection::ConnectArgs, run::dev, runtime::block_on,
@@ -9,17 +16,71 @@ use crate::cli::{
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ProofArgs {
     #[command(flatten)]
-    pub(crate) origin: OriginArgs,
-    /// Accept a backup without proof of who wrote it. Default: it must be signed under the authority of --ca, or else under
-    /// that of your own certificate.
-    #[arg(long, conflicts_with = "ca")]
-    pub(crate) unsigned: bool,
+    origin: OriginArgs,
+    /// Also accept data that no signature covers. A signature that exists is still checked: with --ca, or else with the
+    /// authority of your own certificate.
+    #[arg(long)]
+    unsigned: bool,
+    /// Accept the backup whoever has written it. Only for a backup of a cluster whose ca.pem is lost.
+    #[arg(long, conflicts_with_all = ["ca", "unsigned"])]
+    any_signer: bool,
 }
 
 impl ProofArgs {
-    /// Authority for a restore into the running cluster that `connection` leads to.
-    pub(crate) fn or_callers(&self, connection: &ConnectArgs) -> Result<OriginArgs, Failure> {
-        if self.is_stated() {
+    /// Makes `selection` check the origin of a backup of records.
+    pub(crate) fn apply(&self, selection: &mut Selection, connection: &ConnectArgs) -> Result<(), Failure> {
+        selection.accepts_unsigned = self.unsigned;
+        selection.accepts_any_signer = self.any_signer;
+        if !self.any_signer {
+            selection.authorities = self.or_callers(connection)?.authorities()?;
+        }
+        Ok(())
+    }
+
+    /// Checks the origin of the backup of keys in `file`.
+    pub(crate) fn check_keys(&self, file: &Path, connection: &ConnectArgs) -> Result<(), Failure> {
+        if !self.is_waived(file)? {
+            self.or_callers(connection)?.verify(file)?;
+        }
+        Ok(())
+    }
+
+    /// Authority for a restore of `file` into a stopped node. A node that keeps its certificates falls back to its own.
+    pub(crate) fn for_node(&self, file: &Path, keeps_certificates: bool) -> Result<OriginArgs, Failure> {
+        if !keeps_certificates && self.is_waived(file)? {
+            return Ok(OriginArgs { ca: None });
+        }
+        if keeps_certificates || self.origin.ca.is_some() {
+            return Ok(self.origin.clone());
+        }
+        let message = "the certificates of a new cluster cannot prove who wrote the backup; give --ca with the ca.pem of the \
+                       cluster that it is from, or --keep-certificates to restore in its place. If that ca.pem is lost, \
+                       --any-signer restores it without proof";
+        Err(Failure::usage("backup-authority-unusable", message))
+    }
+
+    /// Adds these options to `command`.
+    pub(super) fn add_to(&self, mut command: ShellCommand) -> ShellCommand {
+        if let Some(ca) = &self.origin.ca {
+            command = command.option("--ca", ca.display());
+        }
+        if self.unsigned {
+            command = command.words("--unsigned");
+        }
+        if self.any_signer {
+            command = command.words("--any-signer");
+        }
+        command
+    }
+
+    /// Whether the backup of keys in `file` needs no authority.
+    fn is_waived(&self, file: &Path) -> Result<bool, OfflineError> {
+        Ok(self.any_signer || self.unsigned && offline::verify_backup(file)?.signature.is_none())
+    }
+
+    /// Authority of `--ca`, or else that of the certificate with which `connection` is made.
+    fn or_callers(&self, connection: &ConnectArgs) -> Result<OriginArgs, Failure> {
+        if self.origin.ca.is_some() {
             return Ok(self.origin.clone());
         }
         let dev_dirs = [dev::admin_dir, dev::client_dir];
@@ -32,20 +93,5 @@ impl ProofArgs {
                 Err(failure.after("without --ca, the backup is checked with your certificate, but "))
             }
         }
-    }
-
-    /// Authority for a restore into a stopped node. A node that keeps its certificates falls back to its own.
-    pub(crate) fn for_node(&self, keeps_certificates: bool) -> Result<OriginArgs, Failure> {
-        if self.is_stated() || keeps_certificates {
-            return Ok(self.origin.clone());
-        }
-        let message = "the certificates of a new cluster cannot prove who wrote the backup; give --ca with the ca.pem of the \
-                       cluster that it is from, or --keep-certificates to restore in its place. --unsigned restores it \
-                       without proof";
-        Err(Failure::usage("backup-authority-unusable", message))
-    }
-
-    const fn is_stated(&self) -> bool {
-        self.unsigned || self.origin.ca.is_some()
     }
 }

@@ -71,12 +71,12 @@ fn restore_keys(
     args: &RestoreArgs,
     out: &mut Output,
 ) -> Result<(), Failure> {
-    let origin = &args.records.proof.for_node(args.keep_certificates)?;
     let chosen = match &args.keys {
         Some(file) => directory.named_keys(file)?,
         None => directory.choose_keys(args.records.until)?,
     };
     let file = chosen.saved.file.clone();
+    let origin = &args.records.proof.for_node(&file, args.keep_certificates)?;
     let key_count = user_keys(&chosen.content, "").count();
     let parts = parts(&chosen.content);
     let is_empty = key_count == 0 && parts.is_empty();
@@ -146,12 +146,7 @@ fn restore_keys(
         if let Some(until_ms) = args.records.until {
             command = command.option("--until", format_args!("@{until_ms}"));
         }
-        if let Some(ca) = &origin.ca {
-            command = command.option("--ca", ca.display());
-        }
-        if args.records.proof.unsigned {
-            command = command.words("--unsigned");
-        }
+        let command = args.records.proof.add_to(command);
         out.line(format_args!(
             "once all nodes are ready, restore the records: `{command}`"
         ));

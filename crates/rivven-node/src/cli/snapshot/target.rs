@@ -59,7 +59,7 @@ impl Target {
             Ok(match origin.ca.as_deref() {
                 ca if self.keeps_certificates => offline::restore_in_place(config, file, ca).await?,
                 Some(ca) => offline::restore_from(config, file, ca).await?,
-                None => offline::restore(config, file).await?,
+                None => offline::restore_from_any_signer(config, file).await?,
             })
         });
         // A restore that fails may have created a certificate.

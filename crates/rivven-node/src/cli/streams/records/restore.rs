@@ -88,7 +88,7 @@ pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Resul
     selection.topics.clone_from(&args.topics);
     selection.backup = args.backup;
     selection.until_ms = args.until;
-    selection.authorities = args.proof.or_callers(&args.connection)?.authorities()?;
+    args.proof.apply(&mut selection, &args.connection)?;
     selection.skips_unfinished = caller == Caller::Backup && args.backup.is_none() && !args.accept_loss;
     let mut archive = open(&args.path, &selection).map_err(|error| match error {
         ArchiveError::Damaged { .. } if args.path.is_dir() => Failure::runtime(
