@@ -293,6 +293,8 @@ impl Year {
     }
 
     fn growth(&mut self) -> Result<()> {
+        // The files that the last event has replaced leave the volume first, since they would make room.
+        self.quiet_week()?;
         // Room for four weeks, beside the tenth that stays free.
         self.site
             .resize_volume((self.site.used_kib()? + 4 * MANY_RECORDS + 600) * 10 / 9)?;

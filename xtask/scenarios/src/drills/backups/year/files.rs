@@ -23,7 +23,9 @@ impl Year {
         until("a topic is created", || {
             site.run("topic create contracts --partitions 1")
         })?;
-        site.run_with("produce contracts", "signed\n")?;
+        until("a record is stored", || {
+            site.run_with("produce contracts --progress contracts.json", "signed\n")
+        })?;
         site.run("kv put contract signed")?;
         if let Some(schedule) = schedule {
             site.configure(schedule)?;
@@ -135,7 +137,7 @@ impl Year {
             .and_then(|json| json.split_once(",\"signature\""));
         let json = format!("{}}}", signed.context("the backup has no signature")?.0);
         let checksum = crc32c::crc32c(json.as_bytes());
-        fs::write(path, format!("rivven-records 1\n{checksum:08x}\n{json}"))?;
+        fs::write(&path, format!("rivven-records 1\n{checksum:08x}\n{json}"))?;
         let said = self
             .site
             .try_with(&format!("backup restore {VOLUME} orders --as back"), "")?;
@@ -145,7 +147,9 @@ impl Year {
             said.all()
         );
         self.quiet_week()?;
-        self.check_orders(VOLUME)
+        self.check_orders(VOLUME)?;
+        // The operator mends the backup from another copy.
+        Ok(fs::write(path, text)?)
     }
 }
 
