@@ -179,7 +179,7 @@ impl StateSimulation {
             let file = dir.with_extension("backup");
             std::fs::write(&file, backup).unwrap();
             config.data_dir = Some(dir);
-            rivven_cluster::offline::restore(config, &file).await
+            rivven_cluster::offline::restore_from_any_signer(config, &file).await
         };
         self.host(node).offline(Volume::DataDir, restore).await.unwrap();
         self.world.settle().await;

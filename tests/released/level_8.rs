@@ -9,7 +9,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use rivven_backup::{Archive, Progress, Selection};
+use rivven_backup::{Archive, Backups, Progress, Selection};
 use rivven_cluster::{
     Cluster, ClusterConfig, Consistency, offline,
     raft::{RIVVEN_FEATURE, RIVVEN_LEVEL},
@@ -179,6 +179,13 @@ async fn a_backup_of_records_of_release_0_1_4_is_restored() {
 
     let config = ClusterConfig::dev_cluster(dir.join("new"), 1).unwrap().remove(0);
     let node = start(config, dir).await;
-    check_restored_records(&node, Archive::open(&saved, &Selection::default()).unwrap()).await;
+    let mut selection = Selection::default();
+    let unchecked = Archive::open(&saved, &selection).unwrap();
+    let backups = Backups::from(&node);
+    let refused = backups.restore(unchecked, &[], &Progress::default()).await;
+    assert_eq!(refused.unwrap_err().code(), "backup-authority-unusable");
+    selection.authorities = Some(node.identity().authorities());
+    selection.accepts_unsigned = true;
+    check_restored_records(&node, Archive::open(&saved, &selection).unwrap()).await;
     node.shutdown().await;
 }

@@ -138,19 +138,20 @@ pub struct Recovered {
 /// excluded by their data directories, and the controller reassigns their partitions as if their disks were lost.
 /// Finalises feature level 10. Blocks for about as long as reading and writing the backup twice takes.
 ///
-/// # Errors
-/// [`OfflineError`]; no files are left behind.
-pub async fn restore(config: ClusterConfig, backup: &Path) -> Result<Restored, OfflineError> {
-    restore_checked(config, (backup, None), false).await
-}
-
-/// [`restore`] of a backup that must be signed by a node of its cluster. `ca` is the `ca.pem` of that cluster, or a
-/// directory that contains it.
+/// A node of the backup's cluster must have signed it. `ca` is the `ca.pem` of that cluster, or a directory that contains it.
 ///
 /// # Errors
-/// As [`restore`]; also if the signature is missing or proves nothing.
+/// [`OfflineError`], also if the signature is missing or proves nothing; no files are left behind.
 pub async fn restore_from(config: ClusterConfig, backup: &Path, ca: &Path) -> Result<Restored, OfflineError> {
     restore_checked(config, (backup, Some(ca)), false).await
+}
+
+/// [`restore_from`] without proof of who wrote the backup, for one that is unsigned or whose `ca.pem` is lost.
+///
+/// # Errors
+/// As [`restore_from`].
+pub async fn restore_from_any_signer(config: ClusterConfig, backup: &Path) -> Result<Restored, OfflineError> {
+    restore_checked(config, (backup, None), false).await
 }
 
 /// [`restore_from`] in place of the lost cluster, which keeps its id, so that all certificates and API tokens stay valid.
@@ -217,7 +218,7 @@ fn authorities(ca: &Path, provider: &Provider) -> Result<Authorities, OfflineErr
     })
 }
 
-/// Checks whatever would stop [`restore`], [`restore_from`] or, with `is_in_place`, [`restore_in_place`]. Changes nothing.
+/// Checks whatever would stop [`restore_from`], [`restore_from_any_signer`] or, with `is_in_place`, [`restore_in_place`]. Changes nothing.
 /// Blocks.
 ///
 /// # Errors

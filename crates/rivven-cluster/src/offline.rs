@@ -4,7 +4,8 @@
 
 pub use rivven_cluster_runtime::offline::{
     BackupContent, OfflineError, Recovered, Restored, check, check_restore, order_founding, plan_recovery,
-    read_backup, recover, recover_configured, restore, restore_from, restore_in_place, verify_backup_from,
+    read_backup, recover, recover_configured, restore_from, restore_from_any_signer, restore_in_place,
+    verify_backup_from,
 };
 pub use rivven_raft::{
     Backup, BackupReport, BackupSignature, DirCheck, LogCheck, LogPosition, MAX_REFOUNDINGS, MemberEntry,

@@ -390,7 +390,9 @@ async fn stores_follow_a_restore_and_a_short_leader_takes_over_the_records_of_th
         *config = new;
         fs::rename(store, config.data_dir.as_ref().unwrap().with_extension("log")).unwrap();
     }
-    offline::restore(rig.config(1), &file).await.unwrap();
+    offline::restore_from_any_signer(rig.config(1), &file)
+        .await
+        .unwrap();
     rig.boot_all().await;
     let is_active = |node: NodeId| {
         let map = rig.any().partitions().assignments();

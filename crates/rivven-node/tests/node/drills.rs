@@ -84,7 +84,7 @@ fn restore_from_pipes(dir: &Path, config: &Path, backup: &[u8]) {
     prints(&mut with_input("cert init --nodes 1 --out certs", b""));
     let restore = |target: &str, input: &[u8]| {
         let mut command = with_input(
-            "snapshot restore - --unsigned --tls-dir certs/node-1 --data-dir",
+            "snapshot restore - --any-signer --tls-dir certs/node-1 --data-dir",
             input,
         );
         command.arg(target).arg("--config").arg(config);
@@ -190,7 +190,7 @@ async fn one_command_lets_intact_partitions_be_led_after_a_restore() {
         node.shutdown().await;
     }
 
-    let restore = "snapshot restore backup --unsigned --tls-dir new/node-1 --data-dir new/data-1 --config";
+    let restore = "snapshot restore backup --any-signer --tls-dir new/node-1 --data-dir new/data-1 --config";
     prints(run("new", restore).arg(config));
     let nodes = embedded(&harness, &harness.dir().join("new"), &after).await;
     elect(|words| run("new", words), &after).await;

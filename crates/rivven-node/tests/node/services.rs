@@ -141,7 +141,9 @@ async fn a_service_has_rows_findings_a_part_of_the_backup_a_hand_over_and_an_end
     let text = ask(&nodes[1], dir, &["snapshot", "save", file.to_str().unwrap()]).await;
     assert!(text.contains("service   outbox, 5 bytes"), "{text}");
     let target = Rig::new(1);
-    offline::restore(target.config(1), &file).await.unwrap();
+    offline::restore_from_any_signer(target.config(1), &file)
+        .await
+        .unwrap();
     let restored = target.data_dir(1).join("services/outbox/restored/mails");
     assert_eq!(fs::read_to_string(restored).unwrap(), "a\nb\nc");
 

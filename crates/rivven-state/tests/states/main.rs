@@ -118,7 +118,9 @@ async fn a_ledger_is_streamed_to_an_empty_replica_and_into_a_backup() {
     std::fs::write(&file, bytes).unwrap();
     assert!(rivven_cluster::raft::verify_backup(&file).unwrap().states["ledger"] > 60 * 60_000);
     let new = Rig::new(1);
-    offline::restore(new.config(1), &file).await.unwrap();
+    offline::restore_from_any_signer(new.config(1), &file)
+        .await
+        .unwrap();
     let restored = start(new.config(1)).await.unwrap();
     assert!(ledger(&restored).propose(salary(0)).await.unwrap().index > 60);
     assert_eq!(ledger(&restored).query(Linearizable, "ann".into()).await, Ok(61));

@@ -148,7 +148,7 @@ pub(super) async fn restore(host: &Host<Program>, backup: &[u8]) -> Result<()> {
         let file = dir.with_extension("backup");
         std::fs::write(&file, backup)?;
         config.data_dir = Some(dir);
-        Box::pin(offline::restore(config, &file)).await?;
+        Box::pin(offline::restore_from_any_signer(config, &file)).await?;
         Ok(())
     };
     host.offline(Volume::DataDir, restore).await

@@ -94,7 +94,7 @@ async fn measure(binary: &Path, megabytes: u32, partitions: u32, report: &mut Re
 
     let site = Site::start(binary).await?;
     let restore = run(site
-        .command("records restore --unsigned --timeout 60s")
+        .command("records restore --any-signer --timeout 60s")
         .arg(&saved))
     .await?;
     add("restore", records, restore, &[("produce", produce)]);

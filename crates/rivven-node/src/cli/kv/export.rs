@@ -89,17 +89,16 @@ pub(super) fn run(args: &ExportArgs, out: &mut Output) -> Result<(), Failure> {
 }
 
 fn export_backup(path: &Path, args: &ExportArgs, out: &mut Output) -> Result<(), Failure> {
-    let origin = args.proof.or_callers(&args.connection)?;
     let (content, lacks) = match path.is_dir() {
         true => {
             let chosen = Directory::read(path, args.cluster.as_deref())?.choose_keys(args.until)?;
-            origin.verify(&chosen.saved.file)?;
+            args.proof.check_keys(&chosen.saved.file, &args.connection)?;
             remark(&format!("exporting from {}", chosen.saved.file.display()));
             let lacks = chosen.lacks(Some(&args.prefix));
             (chosen.content, lacks)
         }
         false => {
-            origin.verify(path)?;
+            args.proof.check_keys(path, &args.connection)?;
             (offline::read_backup(path)?, Vec::new())
         }
     };
