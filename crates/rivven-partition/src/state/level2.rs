@@ -94,7 +94,10 @@ impl PartitionState {
             return Effect::none();
         }
         self.map.requires_majorities = true;
-        Effect::placed(Changed::Settings)
+        Effect {
+            changed: vec![Changed::Settings],
+            ..Effect::none()
+        }
     }
 
     /// Eligible replicas after a partition changes from `was` to `next`, as bits: those that left the in-sync set while
