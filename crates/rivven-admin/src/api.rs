@@ -422,6 +422,9 @@ pub struct ChangedBody {
     /// Lease that removes a key that was put with `ttl_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<u64>,
+    /// Consequence of a topic's new number of replicas that the caller should know.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notice: Option<String>,
 }
 
 /// Answer of `POST /v1/gossip-keys`.

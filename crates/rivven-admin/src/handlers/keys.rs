@@ -293,7 +293,14 @@ impl KeyWrite {
 /// A value is stored as it was sent, so the answer to a put has its entity tag (RFC 9110, section 9.3.4).
 fn changed(revision: u64, lease: Option<LeaseId>, is_put: bool) -> Answer {
     let lease = lease.map(|lease| lease.0);
-    let mut response = json(StatusCode::OK, &ChangedBody { revision, lease });
+    let mut response = json(
+        StatusCode::OK,
+        &ChangedBody {
+            revision,
+            lease,
+            notice: None,
+        },
+    );
     if is_put {
         tag(&mut response, revision, false);
     }

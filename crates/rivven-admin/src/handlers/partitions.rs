@@ -30,8 +30,11 @@ const TOPICS_PER_TURN: usize = 4_096;
 
 /// Answer of a change of the partition map.
 pub(super) const fn changed(revision: u64) -> ChangedBody {
-    let lease = None;
-    ChangedBody { revision, lease }
+    ChangedBody {
+        revision,
+        lease: None,
+        notice: None,
+    }
 }
 
 /// Entry of the list of topics.
@@ -131,9 +134,11 @@ pub(crate) fn change_topic(params: &mut Params<'_>) -> Prepared<ChangedBody, Cha
             replication_factor: body.replication_factor,
             settings: body.settings,
         };
-        Ok(changed(
-            api.cluster.partitions().change_topic(&name, change).await?,
-        ))
+        let mut answer = changed(api.cluster.partitions().change_topic(&name, change).await?);
+        let map = api.cluster.partitions().assignments();
+        let resized = map.topic(&name).filter(|_| body.replication_factor.is_some());
+        answer.notice = resized.and_then(TopicRef::pause_notice);
+        Ok(answer)
     })
 }
 

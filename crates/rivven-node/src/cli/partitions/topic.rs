@@ -151,6 +151,9 @@ pub(crate) fn run(command: TopicCommand, out: &mut Output) -> Result<(), Failure
             };
             let changed = change.ask(async |client| client.change_topic(&name, &body).await)?;
             out.done(&changed, format_args!("changed {name}"));
+            if let Some(notice) = changed.notice.as_ref().filter(|_| !out.is_json()) {
+                out.line(printable(notice));
+            }
         }
         TopicCommand::Elect(args) => elect::run(&args, out)?,
         TopicCommand::Trim(args) => trim::run(&args, out)?,
