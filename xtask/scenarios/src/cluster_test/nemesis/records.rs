@@ -242,9 +242,11 @@ impl<'a> Group<'a> {
         Ok(place)
     }
 
-    async fn close(self) -> Result<()> {
+    async fn close(mut self) -> Result<()> {
+        self.over_quic.commit().await?;
         self.over_quic.close().await?;
-        match self.over_tcp.close().await {
+        let committed = self.over_tcp.commit().await;
+        match committed.and(self.over_tcp.leave().await) {
             // The session of this member may have ended while its connection was half-open.
             Err(ConsumeError::Group(GroupError::Fenced)) => Ok(()),
             closed => closed.context("the member over TCP"),
