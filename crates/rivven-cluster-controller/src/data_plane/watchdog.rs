@@ -101,10 +101,11 @@ impl Watchdog {
         if !failed.is_intact
             && let Err(outcome) = self.call(&replica, Call::Repair(failure), superseded).await
         {
-            // A leader can fill the replica again, so the next repair may discard the data.
+            // A leader can fill the replica again, so the next repair may discard the data. A program that has suspended
+            // the replica decides that itself.
             let map = self.assignments.map();
             let leader = map.partition_of(key.0, key.1).and_then(Partition::leader);
-            if outcome == Outcome::Failed && leader.is_some() {
+            if outcome == Outcome::Failed && failed.cause == FailureCause::Hang && leader.is_some() {
                 conditions.send_modify(|conditions| conditions.give_up_data(key, failed.serial));
             }
             return outcome;

@@ -33,7 +33,7 @@ impl WeakCluster {
     }
 
     /// Like [`Self::fail_replica`] for a fault that leaves the data intact, such as a disk that does not answer. While
-    /// the replica has all acknowledged data, it can lead again after its repair.
+    /// the replica has all acknowledged data, it can lead again after its repair. Fail it if the repair finds damage.
     ///
     /// # Errors
     /// As [`Self::fail_replica`].

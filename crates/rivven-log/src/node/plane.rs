@@ -9,7 +9,8 @@ use std::{
 };
 
 use rivven_cluster::{
-    DataPlane, Extent, Failure, Follow, Lead, LeaderEpoch, Position, Release, TopicId, WeakCluster,
+    DataPlane, Extent, Failure, FailureCause, Follow, Lead, LeaderEpoch, Position, Release, TopicId,
+    WeakCluster,
     sizes::{ReplicaLoad, StorageLimits},
 };
 use rivven_types::internal::lock;
@@ -19,7 +20,7 @@ use super::{
     adoption,
     disk::Slot,
     holes, overruled, peers, rounds, scrub, serve,
-    state::{Condition, Leading, LogOptions, Node, Replica, ReplicaPlacement, Replicas},
+    state::{Condition, Leading, LogOptions, Node, Replica, ReplicaPlacement, Replicas, keeps_data},
     supervisor, upkeep,
 };
 use crate::{LogStore, protocol::Leader, segments, store::Key};
@@ -278,6 +279,7 @@ impl DataPlane for Log {
             return false;
         }
         let is_last_copy = failure.is_last_copy;
+        let is_suspended = failure.cause == FailureCause::Suspended;
         let partition = failure.replica.to_string();
         let discards = lock(&replica.state).condition == Condition::Damaged && !is_last_copy;
         if discards && !node.may_discard(&replica, &partition).await {
@@ -287,6 +289,12 @@ impl DataPlane for Log {
             lock(&replica.state).leading = None;
             let needed = slot.as_mut().filter(|_| is_last_copy);
             if let Some(serves) = needed.and_then(|storage| node.keep_open(replica, storage)) {
+                if is_suspended && !serves {
+                    drop(
+                        node.cluster
+                            .fail_replica(replica.key, "its files were deleted or replaced"),
+                    );
+                }
                 return serves;
             }
             *slot = None;
@@ -303,6 +311,9 @@ impl DataPlane for Log {
                 Ok(()) => {}
                 Err(error) => {
                     tracing::warn!(partition, is_last_copy, %error, "cannot repair a replica");
+                    if is_suspended && !keeps_data(&error) {
+                        drop(node.cluster.fail_replica(replica.key, &error.to_string()));
+                    }
                     let mut state = lock(&replica.state);
                     state.condition = state.condition.max(Condition::after(&error));
                 }

@@ -347,14 +347,17 @@ impl Node {
         drop(state);
         let reason = error.to_string();
         // The failure takes effect without waiting.
-        match error.kind() {
-            // A disk that is slow or full keeps what it has synced.
-            io::ErrorKind::TimedOut | io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                drop(self.cluster.suspend_replica(replica.key, &reason));
-            }
-            _ => drop(self.cluster.fail_replica(replica.key, &reason)),
+        match keeps_data(error) {
+            true => drop(self.cluster.suspend_replica(replica.key, &reason)),
+            false => drop(self.cluster.fail_replica(replica.key, &reason)),
         }
     }
+}
+
+/// Whether `error` is that of a slow or full disk, which keeps what it has synced.
+pub(super) fn keeps_data(error: &io::Error) -> bool {
+    use io::ErrorKind::{QuotaExceeded, StorageFull, TimedOut};
+    matches!(error.kind(), TimedOut | StorageFull | QuotaExceeded)
 }
 
 /// Replica of one partition.
