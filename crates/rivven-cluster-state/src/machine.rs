@@ -474,8 +474,9 @@ impl StateMachine for ClusterState {
 fn trims(command: &KvCommand) -> bool {
     let marks = KeyRange::prefix(DELETED_RECORDS);
     let uses = command.key_uses().unwrap_or_default();
-    uses.iter()
-        .any(|used| used.is_write && used.keys.is_within(&marks))
+    let written = uses.iter().filter(|used| used.is_write);
+    let mut parts = written.flat_map(|used| used.keys.deletable_parts());
+    parts.any(|part| marks.contains(part.start()) || part.contains(DELETED_RECORDS))
 }
 
 /// Quotas of the key-value store that the settings of the cluster contain.

@@ -486,4 +486,10 @@ fn a_client_cannot_trim_a_topic_by_writing_a_key() {
     let mark = ClusterCommand::from(put("rivven/deleted-records/orders/0/0"));
     assert!(!ClusterState::open_to(Role::Client, &mark));
     assert!(ClusterState::open_to(Role::Operator, &mark));
+    let may_delete = |prefix: &str| {
+        let range = KeyRange::prefix(prefix);
+        ClusterState::open_to(Role::Client, &Op::Kv(KvCommand::DeleteRange { range }).into())
+    };
+    assert_eq!(["", "r", "rivven/locks/"].map(may_delete), [true; 3]);
+    assert_eq!(["rivven/", "rivven/d"].map(may_delete), [false; 2]);
 }

@@ -121,7 +121,8 @@ impl Access {
     #[must_use]
     pub fn allows_keys(&self, prefix: &str, is_write: bool) -> bool {
         let is_admin = self.role == AccessRole::Admin;
-        let trims = is_write && prefix.starts_with(DELETED_RECORDS);
+        let has_marks = prefix.starts_with("rivven/") && DELETED_RECORDS.starts_with(prefix);
+        let trims = is_write && (has_marks || prefix.starts_with(DELETED_RECORDS));
         let Some(keys) = self.keys.as_ref().filter(|_| !is_admin) else {
             return is_admin || !trims;
         };
