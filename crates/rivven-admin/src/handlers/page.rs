@@ -15,7 +15,7 @@ const PAGE: &str = include_str!("page/page.html");
 
 /// Allows only the script and the style of [`PAGE`], by their SHA-256. A test prints the hashes after a change.
 const POLICY: &str = "default-src 'none'; \
-    script-src 'sha256-wC4VtVNrFrjraWzI/5ZCvWk9MRNmPX/egdklm/1RRfg='; \
+    script-src 'sha256-8PZABpJpMuW5KNr8O8X7yW/SulbqjXXD3s1ATNZMg/A='; \
     style-src 'sha256-86+fl763N5h2N7XHMBLfxAAEKi+qt5b/9mK35AWVcH0='; \
     connect-src 'self'; img-src blob: data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
