@@ -136,12 +136,10 @@ impl AdminClient {
         }
     }
 
-    /// Sends `token` with every request over plain HTTP, whoever listens at the address. That suits a node that the caller
-    /// has started itself; commands use [`Self::with_token_from`].
-    #[must_use]
-    pub fn with_token(mut self, token: impl Into<String>) -> Self {
+    /// Sends `token` with every request over plain HTTP, without a proof. Only for a node that the harness has started.
+    pub(crate) fn with_harness_token(mut self, token: &str) -> Self {
         if let Server::Http(server) = &mut self.server {
-            server.set_token(Some(Token::Text(token.into())));
+            server.set_token(Some(Token::Text(token.to_owned())));
         }
         self
     }
@@ -155,7 +153,8 @@ impl AdminClient {
     }
 
     /// Sends a token from a file without TLS if `is_plain`, as a proxy before the node needs it.
-    pub(crate) const fn with_plain_http(mut self, is_plain: bool) -> Self {
+    #[must_use]
+    pub const fn with_plain_http(mut self, is_plain: bool) -> Self {
         if let Server::Http(server) = &mut self.server {
             server.is_plain = is_plain;
         }

@@ -10,7 +10,7 @@ use rivven_admin::AdminToken;
 /// Token that a client sends.
 #[derive(Clone)]
 pub(super) enum Token {
-    /// Sent to any server; see `AdminClient::with_token`.
+    /// Sent without a proof, to a node that the harness has started.
     Text(String),
     /// Sent only to a server that has proved that it knows the token.
     File(FileToken),

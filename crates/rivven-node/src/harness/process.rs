@@ -7,7 +7,7 @@ use std::{
     panic::{RefUnwindSafe, UnwindSafe},
     path::{Path, PathBuf},
     process::{Child, ChildStdin, Command, ExitStatus, Stdio},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -17,6 +17,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
+use rivven_admin::AdminToken;
 use rivven_cluster::NodeId;
 #[cfg(not(unix))]
 use std::sync::PoisonError;
@@ -73,6 +74,8 @@ struct Running {
     /// Standard input of the child. The system closes it when this process ends, and the child then ends too.
     #[cfg_attr(unix, expect(dead_code, reason = "only the system closes it"))]
     stdin: Mutex<Option<ChildStdin>>,
+    /// Admin token as it was last read. The process keeps it even if its disk fails.
+    token: Mutex<Option<AdminToken>>,
 }
 
 impl NodeProcess {
@@ -114,11 +117,22 @@ impl NodeProcess {
     #[must_use]
     pub fn client(&self) -> AdminClient {
         let client = self.client_at(self.spec.admin);
-        let token = rivven_admin::AdminToken::load(&token_path(&self.spec.data_dir));
-        match token {
-            Ok(token) => client.with_token(token.reveal()),
-            Err(_) => client.with_named_token(),
+        let mut token = AdminToken::load(&token_path(&self.spec.data_dir)).ok();
+        if let Some(running) = &self.running {
+            let mut last = running.token.lock().unwrap_or_else(PoisonError::into_inner);
+            token = token.or_else(|| last.take());
+            last.clone_from(&token);
         }
+        match token {
+            Some(token) => client.with_harness_token(token.reveal()),
+            None => client.with_named_token(),
+        }
+    }
+
+    /// Client of the node's admin API that presents `token`, even if the node does not know it.
+    #[must_use]
+    pub fn client_with(&self, token: &str) -> AdminClient {
+        self.client_at(self.spec.admin).with_harness_token(token)
     }
 
     /// Client of the node's health endpoints.
@@ -163,7 +177,11 @@ impl NodeProcess {
         };
         let mut child = started.with_context(|| format!("cannot start {}", self.spec.binary.display()))?;
         let stdin = Mutex::new(child.stdin.take());
-        self.running = Some(Running { child, stdin });
+        self.running = Some(Running {
+            child,
+            stdin,
+            token: Mutex::default(),
+        });
         Ok(())
     }
 

@@ -1,11 +1,11 @@
 //! The audit log of a node, as the real program writes it.
 
-use std::{fs, net::SocketAddr, path::Path};
+use std::{fs, path::Path};
 
 use rivven_cluster::AuditTarget;
 use rivven_node::{
-    client::{AdminClient, ReadLevel},
-    harness::{Harness, STOP_GRACE},
+    client::ReadLevel,
+    harness::{Harness, NodeProcess, STOP_GRACE},
 };
 use serde_json::Value;
 
@@ -47,7 +47,8 @@ fn outcome(entries: &[Value], who: &str, object: &str) -> String {
 }
 
 /// Has the node refuse a token that may not change the key `denied`, and again once it is revoked. Returns its secret.
-async fn refuse_token(admin: SocketAddr) -> String {
+async fn refuse_token(node: &NodeProcess) -> String {
+    let admin = node.spec().admin;
     let token = |args: &[&str]| {
         program(
             ["token"]
@@ -62,7 +63,7 @@ async fn refuse_token(admin: SocketAddr) -> String {
         Ok(String::from_utf8(output.stdout)?.trim().to_owned())
     })
     .await;
-    let mut holder = AdminClient::new(admin).with_token(&secret);
+    let mut holder = node.client_with(&secret);
     let denied = holder.put("denied", "v".into()).await.unwrap_err();
     assert_eq!(denied.code(), "key-not-granted");
     let denied = holder.get("read", ReadLevel::Linearizable).await.unwrap_err();
@@ -132,8 +133,8 @@ async fn the_audit_file_names_who_changed_and_who_was_refused() {
     let forged = "app/\n{\"version\":1,\"who\":\"operator/ann\"}\u{1b}[2K\u{9b}2K";
     prints(&mut put(forged));
     fails(&mut put("other"), 1, "key-not-granted");
-    let secret = refuse_token(spec.admin).await;
-    let mut stranger = AdminClient::new(spec.admin).with_token("00".repeat(32));
+    let secret = refuse_token(harness.node(1).unwrap()).await;
+    let mut stranger = harness.node(1).unwrap().client_with(&"00".repeat(32));
     for _ in 0..GUESSES {
         let refused = stranger.put("k", "v".into()).await.unwrap_err();
         assert_eq!(refused.code(), "wrong-token");

@@ -63,10 +63,12 @@ fn curl(url: &str, token: &str, options: &[&str]) -> String {
 async fn events_names_and_paths_pass_nginx() {
     let mut harness = cluster(1).await;
     let (_nginx, address) = nginx(&mut harness).await;
-    let token = fs::read_to_string(token_path(&harness.node(1).unwrap().spec().data_dir)).unwrap();
+    let file = token_path(&harness.node(1).unwrap().spec().data_dir);
+    let token = fs::read_to_string(&file).unwrap();
     let token = token.trim();
 
-    let client = AdminClient::new(address).with_token(token).with_timeout(LIMIT);
+    let client = AdminClient::new(address).with_plain_http(true);
+    let client = client.with_token_from(&file).unwrap().with_timeout(LIMIT);
     let mut leaders = client.events("/v1/elections/e").await.unwrap();
     receives(&mut leaders, "event: leader").await;
     let mut keys = client.events("/v1/watch").await.unwrap();

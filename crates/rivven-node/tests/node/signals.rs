@@ -38,7 +38,7 @@ async fn a_hangup_reads_anew_what_can_change_and_names_the_rest() {
     logged(node, "cluster.zone").await;
     let log = node.log_text().unwrap();
     assert!(!log.contains("cluster.log"), "the log needs no restart: {log}");
-    let mut client = AdminClient::new(spec.admin).with_token("ab".repeat(32));
+    let mut client = AdminClient::new(spec.admin).with_token_from(&token).unwrap();
     until("the new token is taken", async || {
         Ok(client.put("k", "v".into()).await?)
     })

@@ -64,15 +64,14 @@ async fn reads_need_a_token(harness: &Harness, file: &Path) {
     prints(&mut program(["node", "list", "--admin", &admin.to_string()]));
     let refused = fails(&mut ask("topic create t --partitions 1"), 1, "role-not-allowed");
     assert!(refused.contains("token create NAME --role manager"), "{refused}");
-    let mut viewer = AdminClient::new(admin).with_token(AdminToken::load_any(file).unwrap().reveal());
+    let mut viewer = AdminClient::new(admin).with_token_from(file).unwrap();
     let refused = viewer.text("/v1/kv/a").await.unwrap();
     assert!(refused.1.contains("key-not-granted"), "{refused:?}");
 }
 
 /// Revokes the token on node 1 while its holder uses node 3, with requests and a watch.
 async fn a_revoked_token_is_refused_at_once(harness: &Harness, token: &AdminToken) {
-    let spec = harness.node(3).unwrap().spec();
-    let mut viewer = AdminClient::new(spec.admin).with_token(token.reveal());
+    let mut viewer = harness.node(3).unwrap().client_with(token.reveal());
     let mut watch = viewer.events("/v1/status").await.unwrap();
     watch.next().await.unwrap().unwrap();
     let mut operator = harness.client(1).unwrap();

@@ -127,7 +127,7 @@ async fn use_token(site: &Site, name: &str) -> Result<()> {
         }
         Ok(created?)
     });
-    let mut viewer = site.admin(WITNESS)?.with_token(created.await?.token);
+    let mut viewer = site.holder_of(&created.await?.token, WITNESS)?;
     retry("a token is accepted", async || {
         Ok(viewer.tokens().await.map(drop)?)
     })

@@ -162,6 +162,14 @@ impl Site {
         Ok(self.harness.node(node)?.client().with_timeout(STEP_LIMIT / 3))
     }
 
+    pub(super) fn holder_of(&self, token: &str, node: NodeId) -> Result<AdminClient> {
+        Ok(self
+            .harness
+            .node(node)?
+            .client_with(token)
+            .with_timeout(STEP_LIMIT / 3))
+    }
+
     pub(super) fn data_dir(&self, node: NodeId) -> Result<&Path> {
         Ok(&self.harness.node(node)?.spec().data_dir)
     }

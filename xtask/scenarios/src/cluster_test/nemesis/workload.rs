@@ -180,8 +180,8 @@ impl Workload {
         });
         let mut http = Vec::new();
         for node in context.harness.ids() {
-            let client = context.harness.node(node)?.client();
-            http.push(client.with_token(&clients.token).with_timeout(LIMIT));
+            let client = context.harness.node(node)?.client_with(&clients.token);
+            http.push(client.with_timeout(LIMIT));
         }
         let workers = Arc::clone(&shared);
         let thread = thread::Builder::new().name("workload".into()).spawn(move || {
