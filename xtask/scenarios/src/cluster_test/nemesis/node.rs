@@ -95,7 +95,9 @@ async fn run(
         host_names: Vec::new(),
         metrics,
     };
-    let api = AdminService::new(cluster.clone(), options).with_remote_operators();
+    let api = AdminService::new(cluster.clone(), options)
+        .with_token_file(std::path::absolute(token_path(&dir))?)
+        .with_remote_operators();
     cluster.tasks().spawn(api.serve(admin, pending()));
     let ended = tokio::select! {
         _ = terminate.recv() => Ok(()),

@@ -217,8 +217,9 @@ impl Site for Hosts {
 
     async fn health(&self, node: NodeId) -> Result<Option<ClusterHealth>> {
         let host = self.host(node)?;
-        // HTTP needs a descriptor for each connection, and QUIC none.
-        let asked = match self.processes.lacks_descriptors(node) {
+        // HTTP needs the node's token, and a descriptor for each connection. QUIC needs neither.
+        let has_token = rivven_node::harness::token_path(&self.dir(node, Volume::Data)?).exists();
+        let asked = match self.processes.lacks_descriptors(node) || !has_token {
             true => self
                 .shell
                 .execute(&self.shell.laptop, Some(&host), "rivven-node status"),
