@@ -244,8 +244,8 @@ impl Issuer {
             && is_replaced(&presented, &seen(), now().as_secs())
         {
             let text = format!(
-                "node {node} has a newer key, so the caller is an old copy of it; if the copy is to replace that node, \
-                 give it new files with `rivven-node cert issue` or a join token"
+                "node {node} has been renewed with a newer key, so the caller is an old copy of it; if the caller is the \
+                 real node, someone else has renewed its certificate: revoke the node's certificates, and give it a new key"
             );
             return Err(Rejection::new("key-replaced", text));
         }
