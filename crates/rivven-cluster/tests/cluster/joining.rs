@@ -67,7 +67,11 @@ async fn all_expired_cold_start() {
     let nodes = new_rig(3);
     for round in 0..2_u8 {
         for node in 1..=3 {
-            certify(&nodes, node, ended(60));
+            // The key stays, since an issuer refuses one that is older than the node's latest.
+            let identity = NodeIdentity::load(&nodes.tls_dir(node)).unwrap();
+            let request = identity.request().unwrap();
+            let expired = authority(&nodes).sign_request(&request, identity.name().clone(), ended(60));
+            fs::write(nodes.tls_dir(node).join(CERT_FILE), expired.unwrap()).unwrap();
         }
         let started = start_all(&nodes).await;
         for node in 1..=3 {
