@@ -5,10 +5,7 @@ use std::{fmt, io, sync::Arc, time::Duration};
 use rivven_crypto::Provider;
 use rivven_transport_pki::internal::record_of;
 use rivven_transport_rpc::{ByteStream, Router};
-use rustls::{
-    SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::TlsConnector;
 

@@ -75,7 +75,7 @@ fn neither_a_lost_label_nor_a_lost_epoch_is_a_lack() {
         let found = Found {
             boot_epoch: BootEpoch(2),
             store: None,
-            positions: &[(KEY, position)],
+            positions: Some(&[(KEY, position)]),
             incomplete: &[],
             has_changed: true,
         };
@@ -123,7 +123,7 @@ fn an_empty_replica_waits_with_the_others_of_a_missing_storage() {
         let found = Found {
             boot_epoch: BootEpoch(2),
             store,
-            positions,
+            positions: Some(positions),
             incomplete: &[],
             has_changed: true,
         };
@@ -139,7 +139,7 @@ fn a_repaired_replica_keeps_lacking_data_unless_a_clean_stop_has_recorded_its_en
         let found = Found {
             boot_epoch: BootEpoch(2),
             store: holdings.store,
-            positions: &[(KEY, at(100))],
+            positions: Some(&[(KEY, at(100))]),
             incomplete: &[KEY],
             has_changed: true,
         };

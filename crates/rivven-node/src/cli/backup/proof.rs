@@ -4,10 +4,8 @@ use std::path::Path;
 
 use clap::Args;
 use rivven_backup::Selection;
-use rivven_cluster::{
-    advice::shell_quoted,
-    offline::{self, OfflineError},
-};
+use rivven_cluster::offline::{self, OfflineError};
+use rivven_types::internal::ShellCommand;
 
 use crate::cli::{
     args::origin::OriginArgs, failure::Failure, kv::connection::ConnectArgs, run::dev, runtime::block_on,

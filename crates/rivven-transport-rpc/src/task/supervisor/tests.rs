@@ -5,7 +5,6 @@ use std::{future::pending, time::Duration};
 use tokio::{sync::oneshot, time::sleep};
 use tracing::{Event, Metadata, Subscriber, span};
 
-use super::*;
 use crate::TaskGroup;
 
 async fn settle() {
