@@ -30,7 +30,7 @@ use rivven_cluster_health::{
 };
 use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{
-    BuiltInRows, StartError, backup,
+    StartError, backup,
     bootstrap::{self, HostParts},
     certificates,
     context::{Context, OpenedParts},
@@ -86,8 +86,6 @@ pub(crate) struct LocalNode {
     starter: Arc<bootstrap::RaftStarter>,
     /// Data plane, until the node has stopped: it may hold a handle of this node.
     plane: Mutex<Option<Arc<PlaneHost>>>,
-    /// Rows that the deprecated methods have got last.
-    pub(crate) forwarded: Arc<Mutex<BuiltInRows>>,
     /// Names of the replicated states that the program runs.
     pub(crate) hosted_states: Arc<OnceLock<Vec<String>>>,
     /// Result of the first shutdown.
@@ -196,7 +194,6 @@ impl LocalNode {
             keys,
             starter: Arc::new(starter),
             plane: Mutex::new(plane),
-            forwarded: Arc::default(),
             hosted_states: Arc::default(),
             report: tokio::sync::Mutex::default(),
         };

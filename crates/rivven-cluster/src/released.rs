@@ -1,10 +1,8 @@
-//! Methods and status rows for records, consumer groups and replicated states. Other crates implement these features.
-//! The methods and rows must still stay here, because earlier releases have made them part of this crate's public API.
+//! Methods and status rows for replicated states, which `rivven-state` implements.
 //!
 //! The list of replicated states is stored in the cluster's Raft log. Every node can therefore report on the states and
 //! change their entries, even if its program runs no state.
 
-mod forwards;
 mod state_changes;
 mod state_list;
 pub(crate) mod state_locator;
@@ -13,7 +11,7 @@ use std::sync::Arc;
 
 use rivven_cluster_runtime::bootstrap::HostParts;
 
-use self::{forwards::Forwards, state_list::StateList};
+use self::state_list::StateList;
 use crate::{StartError, node::LocalNode};
 
 /// Adds the services that every node has. Returns the parts of the node, which these services keep alive.
@@ -25,6 +23,5 @@ pub(crate) fn add_services(node: &LocalNode) -> Result<Arc<HostParts>, StartErro
         hosted: Arc::clone(&node.hosted_states),
     };
     services.add(Arc::new(state_list), true)?;
-    services.add(Arc::new(Forwards(Arc::clone(&node.forwarded))), false)?;
     Ok(parts)
 }

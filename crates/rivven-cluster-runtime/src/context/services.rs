@@ -32,7 +32,7 @@ use crate::{
 /// `tracing` target of this module's log lines. Operators may refer to it in their log filters.
 const LOG_TARGET: &str = "rivven_cluster::problems";
 
-/// Maximum number of services on a node. The limit includes this project's own services, of which there are up to seven.
+/// Maximum number of services on a node. The limit includes this project's own services, of which there are up to six.
 const MAX_SERVICES: usize = 16;
 
 const MAX_NAME_BYTES: usize = 32;

@@ -19,7 +19,7 @@ use cluster_rig::Rig;
 use futures_util::future::join_all;
 use rivven_admin::{AdminOptions, AdminService, AdminToken, TOKEN_BYTES};
 use rivven_cluster::{
-    Cluster, ClusterConfig, GroupStatus, HealthState, Profile, StoreStatus, TopicStatus, offline,
+    Cluster, ClusterConfig, HealthState, Profile, offline,
     services::{
         BackupPart, Service, ServiceBudget, ServiceFinding, ServiceFuture, ServiceReport, ServiceSurvey,
     },
@@ -356,35 +356,4 @@ async fn services_that_panic_block_or_flood_stop_neither_status_nor_backup_nor_s
     );
     faulty[1].set(Fault::None);
     nodes[0].shutdown().await;
-}
-
-#[tokio::test]
-#[expect(deprecated, reason = "released programs call these methods")]
-async fn the_released_methods_still_report_records_and_groups() {
-    let (_rig, nodes) = start(vec![Vec::new()]).await;
-    let mut store = StoreStatus::default();
-    store.free_bytes = Some(1);
-    store.disk_bytes = Some(1 << 30);
-    nodes[0].report_store(
-        store.clone(),
-        vec![TopicStatus::default()],
-        Some("ignored".into()),
-    );
-    nodes[0].report_groups(vec![GroupStatus::default()], Some("stalled".into()));
-    nodes[0].downgrade().set_data_set_aside(Some("set aside"));
-    let health = nodes[0].health().await;
-    assert_eq!(health.nodes[0].store, Some(store));
-    assert_eq!((health.topics.len(), health.groups.len()), (1, 1));
-    for code in [
-        "store-nearly-full",
-        "retention-ignored",
-        "group-stalled",
-        "data-set-aside",
-    ] {
-        assert!(
-            health.findings.iter().any(|finding| finding.code == code),
-            "{code}"
-        );
-    }
-    join_all(nodes.iter().map(Cluster::shutdown)).await;
 }
