@@ -5,6 +5,8 @@ use std::{future::pending, time::Duration};
 use tokio::{sync::oneshot, time::sleep};
 use tracing::{Event, Metadata, Subscriber, span};
 
+use super::*;
+use super::*;
 use crate::TaskGroup;
 
 async fn settle() {
