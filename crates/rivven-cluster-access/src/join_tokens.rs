@@ -170,22 +170,7 @@ impl JoinTokens {
         };
         let members = Arc::downgrade(&self.raft);
         let audit = self.context.audit.clone();
-        let context = Arc::downgrade(&self.context);
-        let published = Arc::downgrade(&self.published);
-        // The cluster lists a certificate some seconds after its first use, and only with a quorum.
-        let seen = move || {
-            let presented = context
-                .upgrade()
-                .into_iter()
-                .flat_map(|context| context.transport.presented());
-            let mut seen: Vec<_> = presented.map(|presented| presented.record).collect();
-            if let Some(published) = published.upgrade() {
-                seen.extend(published.certificates().known.values().cloned());
-            }
-            seen
-        };
         issuer
-            .refuse_replaced_keys(seen)
             .renew_only(move |node| members.upgrade().is_some_and(|raft| raft.is_renewed(node)))
             .observe(move |issuance| audit.issued(issuance))
             .admit(

@@ -15,7 +15,6 @@ pub use crate::{
     issuer::{
         due::{attempt_at, now, remind},
         issuance::JOINS_FROM,
-        replaced_key::RENEWS_WITH,
     },
     join::{ledger::UNAVAILABLE, token::content::TokenContent},
     upkeep::spawn_upkeep,

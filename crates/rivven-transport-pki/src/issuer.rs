@@ -7,7 +7,6 @@
 
 pub(crate) mod due;
 pub(crate) mod issuance;
-pub(crate) mod replaced_key;
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -23,13 +22,12 @@ use tracing::{debug, info, warn};
 
 use crate::{
     identity::{
-        CertificateAuthority, CertificateName, CertificateRecord, IdentityError, IdentityWatch, MAX_REQUEST,
-        Role, Roles, Subject, Validity, request,
+        CertificateAuthority, CertificateName, IdentityError, IdentityWatch, MAX_REQUEST, Role, Roles,
+        Subject, Validity, request,
     },
     join::{Admission, Join, TokenId, TokenLedger},
 };
 use due::{RECHECK, attempt_at, now};
-use replaced_key::{RENEWS_WITH, is_replaced};
 
 pub use due::{remind_at, renew_at};
 pub use issuance::Issuance;
@@ -89,14 +87,14 @@ impl Method for Renew {
 /// Issuer of renewed certificates, on a member that has the authority's key.
 ///
 /// Certifies only the caller's own name and role, as proven by its certificate: an observer stays an
-/// observer. A node refused by [`Transport::deny`] cannot call it. Operators and clients renew their
+/// observer. A node refused by [`Transport::deny`] cannot call it, nor can a member with an earlier key than its
+/// latest. Operators and clients renew their
 /// certificates manually.
 pub struct Issuer {
     authority: CertificateAuthority,
     life: Duration,
     admission: Option<Admission>,
     renews: Option<Box<dyn Fn(NodeId) -> bool + Send + Sync>>,
-    seen: Option<Box<replaced_key::Seen>>,
     observe: Option<Box<issuance::Observe>>,
 }
 
@@ -119,7 +117,6 @@ impl Issuer {
             life: ONLINE_LIFE,
             admission: None,
             renews: None,
-            seen: None,
             observe: None,
         }
     }
@@ -128,17 +125,6 @@ impl Issuer {
     #[must_use]
     pub fn renew_only(mut self, renews: impl Fn(NodeId) -> bool + Send + Sync + 'static) -> Self {
         self.renews = Some(Box::new(renews));
-        self
-    }
-
-    /// Refuses a member that calls with an earlier key than in its latest certificate. `seen` lists the certificates that
-    /// members have presented, such as [`Transport::presented`].
-    #[must_use]
-    pub fn refuse_replaced_keys(
-        mut self,
-        seen: impl Fn() -> Vec<CertificateRecord> + Send + Sync + 'static,
-    ) -> Self {
-        self.seen = Some(Box::new(seen));
         self
     }
 
@@ -239,15 +225,6 @@ impl Issuer {
         if self.renews.as_ref().is_some_and(|renews| !renews(node)) {
             let text = format!("node {node} is not a member, and only certificates of members are renewed");
             return Err(Rejection::new("not-a-member", text));
-        }
-        if let (Some(seen), Ok(presented)) = (&self.seen, RENEWS_WITH.try_with(Arc::clone))
-            && is_replaced(&presented, &seen(), now().as_secs())
-        {
-            let text = format!(
-                "node {node} has been renewed with a newer key, so the caller is an old copy of it; if the caller is the \
-                 real node, someone else has renewed its certificate: revoke the node's certificates, and give it a new key"
-            );
-            return Err(Rejection::new("key-replaced", text));
         }
         let name = CertificateName {
             cluster: self.authority.cluster(),

@@ -63,6 +63,7 @@ mod port_probe;
 mod presented;
 mod read;
 mod refusals;
+mod replaced_key;
 mod route;
 mod runtime;
 mod serve;

@@ -72,7 +72,17 @@ pub async fn run(raft: &RaftHandle, context: &Context, published: &Published) {
 async fn pass_revocations(transport: &Transport, published: &Published, applied: &Applied) {
     let mut changes = published.subscribe_certificates();
     loop {
-        let latest = Arc::new(changes.borrow_and_update().revocations());
+        let latest = {
+            let book = changes.borrow_and_update();
+            let members = book
+                .known
+                .values()
+                .filter(|known| known.holder.subject().is_member());
+            Arc::new(Revocations {
+                members: members.cloned().collect(),
+                ..book.revocations()
+            })
+        };
         let previous = std::mem::replace(&mut *lock(&applied.revoked), Arc::clone(&latest));
         if previous.holders != latest.holders || previous.serials != latest.serials {
             let earlier = presented_earlier(&transport.presented(), (&previous, &latest), now_s());

@@ -148,6 +148,8 @@ pub struct Revocations {
     pub keys: BTreeSet<KeyHash>,
     /// For each holder, the time in seconds since 1 January 1970 up to which its certificates are revoked.
     pub holders: BTreeMap<Holder, u64>,
+    /// Certificates that members have used. A member cannot renew a certificate with an earlier key than its latest.
+    pub members: Vec<CertificateRecord>,
 }
 
 impl Revocations {

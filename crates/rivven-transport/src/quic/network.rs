@@ -334,7 +334,10 @@ impl Network for QuicNetwork {
 
     fn revoke(&self, revoked: Arc<Revocations>) {
         self.shared.revoked.send_if_modified(|known| {
-            let changed = **known != *revoked;
+            // The certificates of members close no connection.
+            let changed = known.serials != revoked.serials
+                || known.keys != revoked.keys
+                || known.holders != revoked.holders;
             *known = revoked;
             changed
         });

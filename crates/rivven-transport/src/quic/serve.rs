@@ -12,7 +12,6 @@ use std::{
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use quinn::{VarInt, WriteError};
-use rivven_transport_pki::internal::RENEWS_WITH;
 use rivven_transport_rpc::{
     CalledPartition, Caller, Class, MAX_CALL_TIME, Method as _, PeerIdentity, Rejection, TaskGroup,
     TraceContext,
@@ -276,7 +275,11 @@ impl ServedStream {
             return Some(Rejection::new("node-removed", text));
         }
         let caller = (self.role, self.expired);
-        self.shared.router.refuse(method, self.class, caller, len)
+        let refused = self.shared.router.refuse(method, self.class, caller, len);
+        refused.or_else(|| {
+            let certificate = self.certificate.as_ref().filter(|_| method == Renew::ID)?;
+            self.shared.refuse_renewal(certificate)
+        })
     }
 
     fn record_refusal(&self, method: u16, rejection: &Rejection) {
@@ -311,9 +314,6 @@ impl ServedStream {
             Some(principal) => Arc::clone(principal).scope(handling).boxed(),
             None => handling.boxed(),
         };
-        if let Some(certificate) = self.certificate.as_ref().filter(|_| head.method == Renew::ID) {
-            handler = RENEWS_WITH.scope(Arc::clone(certificate), handler).boxed();
-        }
         if self.shared.router.may_compute(head.method) {
             handler = on_own_task(handler, self.tasks.clone()).boxed();
         }

@@ -11,7 +11,7 @@ use std::{
 use quinn::{Endpoint, VarInt};
 use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
-    LocalIdentity, Router, TaskGroup, bind_udp,
+    LocalIdentity, Rejection, Router, TaskGroup, bind_udp,
     internal::{PauseLimit, Ticks},
     plain_addr,
 };
@@ -37,11 +37,12 @@ use super::{
     peer::Peer,
     presented::Presented,
     refusals::RefusalLog,
+    replaced_key,
     standby::Standby,
     trust::{Side, Trust},
 };
 use crate::{
-    identity::{CertificateName, Subject},
+    identity::{CertificateName, CertificateRecord, Subject},
     limits::{HELLO_TIMEOUT, MAX_PEERS, Pace},
     tcp::connection::TcpConnections,
 };
@@ -218,6 +219,16 @@ impl Shared {
     /// Lists of refused nodes and certificates, which may change at any time.
     pub(super) fn refused(&self) -> Refused {
         (self.denied.subscribe(), self.revoked.subscribe())
+    }
+
+    /// Reason why the member with `certificate` may not renew it.
+    pub(super) fn refuse_renewal(&self, certificate: &CertificateRecord) -> Option<Rejection> {
+        let now_s = WallClock::now().as_secs();
+        // The cluster lists a certificate some seconds after its first use, and only with a quorum.
+        let presented = lock(&self.presented).list(now_s);
+        let presented = presented.iter().map(|presented| &presented.record);
+        let listed = Arc::clone(&self.revoked.borrow());
+        replaced_key::refusal(certificate, presented.chain(&listed.members), now_s)
     }
 
     /// Checks that an authenticated peer may connect.

@@ -254,9 +254,7 @@ async fn a_copy_of_a_member_cannot_renew_once_the_member_has_renewed() {
             NodeIdentity::load_for_renewal(image.path(), &SanTemplate::default(), &Provider::default());
         let copy = copy.unwrap();
         introduce_all(&[&one, &two]);
-        let transport = one.transport.clone();
-        let seen = move || Vec::from_iter(transport.presented().into_iter().map(|seen| seen.record));
-        reissue(&ca).refuse_replaced_keys(seen).serve(&one.router);
+        reissue(&ca).serve(&one.router);
         renewer(&two, &[1]).renew().await.unwrap();
         let renewed = NodeIdentity::load(two.dir.path()).unwrap().record().unwrap();
         assert_ne!(renewed.key, copy.record().unwrap().key);
@@ -285,7 +283,6 @@ async fn a_copy_of_a_member_cannot_renew_once_the_member_has_renewed() {
         };
         let error = transport.call::<Renew>(1, &asked, ctx(5_000)).await.unwrap_err();
         assert_eq!(error.code(), "key-replaced", "{error}");
-        Issuer::stop(&one.router);
     }
 }
 

@@ -2,22 +2,33 @@
 //!
 //! Each renewal makes a new key, so a caller with an earlier one is a copy, such as an old image of the machine.
 
-use std::sync::Arc;
+use rivven_transport_rpc::Rejection;
 
 use crate::identity::CertificateRecord;
 
-tokio::task_local! {
-    /// Certificate of the member whose request for a renewal the current task handles. A call of a node to itself has none.
-    pub static RENEWS_WITH: Arc<CertificateRecord>;
+/// Refusal of a member that asks for a renewal with `presented`, if `seen` has a later certificate with another key.
+pub(super) fn refusal<'a>(
+    presented: &CertificateRecord,
+    seen: impl Iterator<Item = &'a CertificateRecord>,
+    now_s: u64,
+) -> Option<Rejection> {
+    is_replaced(presented, seen, now_s).then(|| {
+        let text = format!(
+            "{} has been renewed with a newer key, so the caller is an old copy of it; if the caller is the real node, \
+             someone else has renewed its certificate: revoke the node's certificates, and give it a new key",
+            presented.holder
+        );
+        Rejection::new("key-replaced", text)
+    })
 }
 
-/// Function that lists the certificates that members have presented.
-pub(super) type Seen = dyn Fn() -> Vec<CertificateRecord> + Send + Sync;
-
-/// Whether the holder of `presented` has used a later certificate with another key. Dates after `now_s` come from a wrong
-/// clock, and do not count.
-pub(super) fn is_replaced(presented: &CertificateRecord, seen: &[CertificateRecord], now_s: u64) -> bool {
-    let mut of_holder = seen.iter().filter(|other| other.holder == presented.holder);
+/// Dates after `now_s` come from a wrong clock, and do not count.
+fn is_replaced<'a>(
+    presented: &CertificateRecord,
+    seen: impl Iterator<Item = &'a CertificateRecord>,
+    now_s: u64,
+) -> bool {
+    let mut of_holder = seen.filter(|other| other.holder == presented.holder);
     of_holder.any(|other| {
         other.key != presented.key && presented.issued_s < other.issued_s && other.issued_s <= now_s
     })
@@ -46,7 +57,7 @@ mod tests {
         ] {
             let seen = [seen];
             assert_eq!(
-                is_replaced(&record("node/2", 1, 100), &seen, 200),
+                is_replaced(&record("node/2", 1, 100), seen.iter(), 200),
                 expected,
                 "{seen:?}"
             );
