@@ -22,7 +22,7 @@ mod layout;
 mod name;
 mod own;
 mod path;
-pub(crate) mod permit;
+mod permit;
 pub(crate) mod request;
 mod rotation;
 mod signature;
@@ -61,6 +61,7 @@ pub use layout::{
 };
 pub use name::{CertificateName, NodeName, SanTemplate, SanTemplateError, dns_name};
 pub use own::create_own;
+pub use permit::FoundingPermit;
 pub use request::{MAX_REQUEST, request_key};
 pub use rotation::{NEW_CA_KEY_FILE, OLD_CA_FILE, OLD_CA_KEY_FILE, Rotation, RotationStage};
 pub use signature::{Authorities, MemberSignature, SignatureError, SignerAuthority};

@@ -6,7 +6,6 @@ pub use crate::{
         credentials::TlsCredentials,
         expiry::{AuthorityRecord, IdentityDetails},
         holder::{principal_of, record_of},
-        permit::FoundingPermit,
         request::make,
         unchecked::unchecked,
         validity::validity,

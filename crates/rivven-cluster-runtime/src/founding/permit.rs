@@ -18,7 +18,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_transport::{LocalIdentity, internal::FoundingPermit};
+use rivven_transport::{LocalIdentity, identity::FoundingPermit};
 use rivven_types::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 

@@ -16,6 +16,8 @@ const LIFE: Duration = Duration::from_hours(7 * 24);
 const MAX_BYTES: u64 = 256 << 10;
 
 /// Permit to found a cluster, with the nodes that the operator has named for it.
+///
+/// [`write_cluster`](super::write_cluster) puts one into the directory of each node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundingPermit {
     cluster: ClusterId,
