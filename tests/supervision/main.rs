@@ -53,7 +53,7 @@ async fn start(dir: &Path) -> Cluster {
     std::fs::create_dir(dir.join("backups")).unwrap();
     config.backup.dir = Some(dir.join("backups"));
     config.backup.copy_program = Some("/bin/true".into());
-    config.tcp_clients = true;
+    config.tcp_clients = Some(true);
     let store = SegmentStore::open(dir.join("records")).unwrap();
     let log = Log::open(store, LogOptions::default()).unwrap();
     let builder = Cluster::builder(config.clone()).data_plane(log);
