@@ -8,7 +8,7 @@ use rivven_transport::{
     identity::{CertificateRecord, Subject},
     internal::AuthorityRecord,
 };
-use rivven_types::{NodeId, internal::shell_option};
+use rivven_types::{NodeId, internal::ShellCommand};
 
 use super::{
     HealthFinding,
@@ -212,12 +212,24 @@ fn expiring_users(users: &[&CertificateRecord], state: HealthState, now_s: u64) 
             + "`rivven-node cert list` shows all. ";
     }
     let subject = first.holder.subject();
-    let holder = match &subject {
-        Subject::Operator(name) => shell_option("--operator", name),
-        client => shell_option("--client", client.id()),
+    let (issue, revoke) = match &subject {
+        Subject::Operator(name) => (
+            ShellCommand::new("rivven-node cert issue --ca DIR")
+                .option("--operator", name)
+                .to_string(),
+            ShellCommand::new("rivven-node cert revoke")
+                .option("--operator", name)
+                .to_string(),
+        ),
+        client => (
+            ShellCommand::new("rivven-node cert issue --ca DIR")
+                .option("--client", client.id())
+                .to_string(),
+            ShellCommand::new("rivven-node cert revoke")
+                .option("--client", client.id())
+                .to_string(),
+        ),
     };
-    let issue = format!("rivven-node cert issue --ca DIR {holder}");
-    let revoke = format!("rivven-node cert revoke {holder}");
     let finding = HealthFinding::of(ProblemKind::ClientCertificateExpiring, &[])
         .title(title)
         .message(format!(

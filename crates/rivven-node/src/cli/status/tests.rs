@@ -22,6 +22,10 @@ fn commands(dir: &Path, found: &mut BTreeSet<String>) {
         let lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));
         for line in Vec::from_iter(lines).join("\n").split("rivven-node ").skip(1) {
             let command = line.split(['"', '`', '#']).next().unwrap_or_default();
+            let after_literal = line
+                .get(command.len()..)
+                .and_then(|rest| rest.strip_prefix("\")"));
+            let command = command.to_owned() + &added_words(after_literal.unwrap_or_default());
             let command = command.replace("NEW_ID", "1").replace(" ID", " 1");
             let words = command.split_whitespace().map(|word| match word.split_once('{') {
                 Some((before, _)) => format!("{before}1"),
@@ -30,6 +34,33 @@ fn commands(dir: &Path, found: &mut BTreeSet<String>) {
             found.insert(words.collect::<Vec<_>>().join(" "));
         }
     }
+}
+
+/// Words that the calls at the start of `code` add to a `ShellCommand`, with `1` for each value.
+fn added_words(mut code: &str) -> String {
+    let mut words = String::new();
+    while let Some((method, rest)) = code.trim_start().split_once('(') {
+        let literal = rest.split('"').nth(1).unwrap_or_default();
+        words += &match method {
+            ".operand" => " 1".to_owned(),
+            ".option" => format!(" {literal} 1"),
+            ".words" => format!(" {literal}"),
+            _ => break,
+        };
+        let mut depth = 1;
+        let closes_call = |char: char| {
+            depth += i32::from(char == '(') - i32::from(char == ')');
+            depth == 0
+        };
+        code = rest.split_once(closes_call).unwrap().1;
+    }
+    words
+}
+
+#[test]
+fn the_calls_of_a_shell_command_count_as_its_words() {
+    let code = r#" .operand(a.b()).option("--to", c) .words("--x --y").to_string().operand(d)"#;
+    assert_eq!(added_words(code), " 1 --to 1 --x --y");
 }
 
 #[test]
