@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::common::{eventually, new_rig, problem, ready};
-use rivven_cluster::{Cluster, Phase};
+use crate::common::{TIMEOUT, eventually, new_rig, problem, ready, rig_with_newcomers};
+use rivven_cluster::{Cluster, MemberChange, MemberOptions, Phase};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_absent_or_unresolvable_founder_is_waited_for() {
@@ -97,4 +97,27 @@ async fn a_name_that_leads_only_home_founds_nothing_until_the_node_is_counted() 
     drop(node);
     config.founding.founders = Some(1);
     ready(&[Cluster::start(config).await.unwrap()]).await;
+}
+
+/// Runs on loopback, because the handshake of QUIC tells a node without a founding that it was removed.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_named_node_can_be_removed_before_it_joins() {
+    let hosts = rig_with_newcomers(1, 1);
+    let first = hosts.start_all().await.remove(0);
+    let named = async || Vec::from_iter(first.membership().await.unwrap().named);
+    let is_named = async {
+        while named().await != [2] {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, is_named).await.unwrap();
+    let removal = first.change_membership(MemberChange::Remove { node: 2 }, MemberOptions::default());
+    removal.await.unwrap();
+    assert!(named().await.is_empty());
+    let second = [hosts.start(2).await];
+    eventually(&second, "it is refused", || {
+        problem(&second[0], "member-removed").is_some()
+    })
+    .await;
+    assert_eq!(second[0].status().founding_id, None);
 }

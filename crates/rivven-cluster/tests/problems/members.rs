@@ -88,18 +88,6 @@ async fn the_names_of_cert_init_outlast_its_files() {
     rig.node(4).wait_ready(Duration::from_secs(30)).await.unwrap();
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_named_node_can_be_removed_before_it_joins() {
-    let mut rig = healthy_cluster(3).await;
-    let view = rig.node(2).membership().await.unwrap();
-    assert_eq!(Vec::from_iter(view.named), [4]);
-    rig.change_members(MemberChange::Remove { node: 4 }).await;
-    assert!(rig.node(2).membership().await.unwrap().named.is_empty());
-    rig.boot(4).await;
-    sleep(Duration::from_secs(30)).await;
-    assert_eq!(own_problems(&rig, 4), [ProblemKind::MemberRemoved]);
-}
-
 /// Provokes and resolves `superseded`.
 #[tokio::test(start_paused = true)]
 async fn an_old_copy_of_a_data_directory_is_named() {
