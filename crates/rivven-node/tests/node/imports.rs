@@ -107,7 +107,7 @@ fn copied_keys(shell: &Shell) {
     let exported = shell.app("kv export", b"");
     assert_eq!(
         exported,
-        "{\"key\":\"a\",\"value_base64\":\"/w==\",\"first\":true}\n{\"key\":\"b\",\"value\":\"text\",\"last\":true}\n"
+        "{\"key\":\"a\",\"value_base64\":\"/w==\",\"first\":true}\n{\"key\":\"b\",\"value\":\"text\",\"lines\":2}\n"
     );
     let cut = exported.lines().next().unwrap().as_bytes();
     fails(

@@ -23,12 +23,12 @@ pub(super) struct Line {
     value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
-    /// Marks the first line of an export. An import that finds no [`Self::last`] for it knows that the export was cut.
+    /// Marks the first line of an export. An import that finds no [`Self::lines`] for it knows that the export was cut.
     #[serde(default, skip_serializing_if = "Not::not")]
     first: bool,
-    /// Marks the last line of a complete export.
-    #[serde(default, skip_serializing_if = "Not::not")]
-    last: bool,
+    /// Number of lines of a complete export, in its last line.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lines: Option<u32>,
 }
 
 impl Line {
@@ -39,7 +39,7 @@ impl Line {
             value: text.map(str::to_owned),
             value_base64: text.is_none().then(|| BASE64.encode(value)),
             first: false,
-            last: false,
+            lines: None,
         }
     }
 }
@@ -48,6 +48,7 @@ impl Line {
 #[derive(Default)]
 pub(super) struct Lines {
     held: Option<Line>,
+    count: u32,
 }
 
 impl Lines {
@@ -55,12 +56,14 @@ impl Lines {
     pub(super) fn push(&mut self, key: &str, value: &[u8]) -> Option<Line> {
         let mut line = Line::new(key, value);
         line.first = self.held.is_none();
+        self.count = self.count.saturating_add(1);
         self.held.replace(line)
     }
 
     /// Returns the last line of a complete export.
     pub(super) fn finish(self) -> Option<Line> {
-        self.held.map(|line| Line { last: true, ..line })
+        let lines = Some(self.count);
+        self.held.map(|line| Line { lines, ..line })
     }
 }
 
@@ -132,7 +135,7 @@ pub(super) struct Dump {
     pub(super) flagged: u64,
     /// Number of keys that had a Consul namespace or partition. The import drops both.
     pub(super) scoped: u64,
-    /// Whether the input has the first line of an export without its last one.
+    /// Whether the input lacks lines of an export.
     pub(super) is_cut: bool,
 }
 
@@ -157,15 +160,17 @@ impl Dump {
         } else {
             // The lines are counted, so that exports may be sorted or joined.
             let mut open_exports = 0_i64;
+            let mut missing_lines = 0_i64;
             for line in documents(text) {
                 let Line {
                     key,
                     value,
                     value_base64,
                     first,
-                    last,
+                    lines,
                 } = line?;
-                open_exports += i64::from(first) - i64::from(last);
+                open_exports += i64::from(first) - i64::from(lines.is_some());
+                missing_lines += i64::from(lines.unwrap_or(0)) - 1;
                 let value = match (value, value_base64) {
                     (Some(text), None) => text.into_bytes(),
                     (None, Some(encoded)) => base64(&key, &encoded)?,
@@ -173,7 +178,7 @@ impl Dump {
                 };
                 dump.add(prefix, &key, &value);
             }
-            dump.is_cut = open_exports > 0;
+            dump.is_cut = open_exports > 0 || missing_lines > 0;
         }
         dump.sort()?;
         Ok(dump)
@@ -279,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn an_export_that_ends_after_any_line_but_its_last_is_cut() {
+    fn an_export_that_lacks_its_beginning_its_middle_or_its_end_is_cut() {
         let mut export = Lines::default();
         let mut lines = Vec::from_iter(
             ["a", "b", "c"]
@@ -291,6 +296,8 @@ mod tests {
         for (numbers, is_cut) in [
             (&[0][..], true),
             (&[0, 1], true),
+            (&[0, 2], true),
+            (&[1, 2], true),
             (&[0, 1, 2], false),
             (&[2, 1, 0], false),
             (&[0, 1, 0, 1, 2], true),

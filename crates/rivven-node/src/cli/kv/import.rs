@@ -46,7 +46,7 @@ pub(crate) struct ImportArgs {
     /// Import the other keys if some are not UTF-8, or exceed the limits of a key or a value.
     #[arg(long)]
     skip_invalid: bool,
-    /// Fail unless the input has exactly this many keys to import. An export from which you have removed the last line
+    /// Fail unless the input has exactly this many keys to import. An export from which you have removed lines
     /// needs this, and so does an input without keys.
     #[arg(long, value_name = "N")]
     expect: Option<usize>,
@@ -168,7 +168,7 @@ fn check(dump: &Dump, args: &ImportArgs) -> Result<(), Failure> {
             format!("it has {count} keys, and not {expected}; export it again")
         }
         (_, None) if dump.is_cut => format!(
-            "the export lacks its last line; export it again, or add --expect {count} if you have removed that line"
+            "the export lacks lines; export it again, or add --expect {count} if you have removed them yourself"
         ),
         (_, None) if count == 0 => {
             "it has no key; check the command that has written it, or add --expect 0".to_owned()
