@@ -136,8 +136,23 @@ async fn workers_end_before_the_next_holder_although_a_process_of_lock_is_killed
         assert_ne!(lock.exit_code(), Some(0));
         assert_eq!(next, Some(0), "{signal}, to the keeper: {hits_keeper}");
     }
+    a_command_ends_with_both_processes_of_lock(&laptop);
     let mut outlasting = Running::script(&laptop, "lock a --ttl 3s", "sleep 4; echo 7");
     assert_eq!((outlasting.worker(), outlasting.exit_code()), (7, Some(0)));
+}
+
+fn a_command_ends_with_both_processes_of_lock(laptop: &Laptop) {
+    let script = "sleep 600 & echo $PPID; echo $$; echo $!; wait";
+    let mut lock = Running::script(laptop, "lock a --ttl 3s", script);
+    let [keeper, command, worker] = [(); 3].map(|()| lock.worker());
+    // Stopped first, so that it cannot act on the death of the keeper.
+    lock.signal(Signal::SIGSTOP);
+    kill(Pid::from_raw(keeper), Signal::SIGKILL).unwrap();
+    lock.signal(Signal::SIGKILL);
+    assert_eq!(lock.exit_code(), None);
+    // Nobody may be left to reap them.
+    let alone = format!("! grep -qs '^State:.[^Z]' /proc/{command}/status /proc/{worker}/status");
+    assert_eq!(Running::script(laptop, "lock a", &alone).exit_code(), Some(0));
 }
 
 fn workers_end_although_nobody_reads_the_errors(laptop: &Laptop) {

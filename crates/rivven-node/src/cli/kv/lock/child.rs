@@ -3,6 +3,8 @@
 #[cfg(unix)]
 mod keeper;
 #[cfg(unix)]
+mod sentinel;
+#[cfg(unix)]
 mod signals;
 #[cfg(unix)]
 mod tree;

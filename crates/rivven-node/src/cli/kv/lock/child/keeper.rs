@@ -1,7 +1,8 @@
 //! The *keeper*: a second process of this program, between `lock` and its command.
 //!
 //! A process that is killed or suspended cannot end its command. So the keeper starts the command, adopts its orphans, and
-//! ends them all when `lock` is gone or the lock's time is over. If the keeper is killed, `lock` ends them.
+//! ends them all when `lock` is gone or the lock's time is over. If the keeper is killed, its [`Sentinel`] kills the
+//! command, and `lock` ends the rest.
 //!
 //! The keeper's standard input is a socket to `lock`. Each message is one number of eight bytes:
 //!
@@ -37,6 +38,7 @@ use rustix::net::{
 use tokio::{net::UnixStream, time::sleep};
 
 use super::{
+    sentinel::Sentinel,
     signals,
     tree::{LEFTOVER_GRACE, POLL_INTERVAL, Tree},
 };
@@ -183,12 +185,16 @@ async fn keep(program: OsString, words: Vec<OsString>) -> io::Result<()> {
     stop.watch_terminal()?;
     let mut signals = signals::catch()?;
     let tree = Tree::watch();
+    let mut sentinel = Sentinel::start().ok();
     let mut command = Command::new(program);
     let started = command.args(words).stdin(input).process_group(group).spawn();
     let started = started.inspect_err(|error| {
         line.send((-error.raw_os_error().unwrap_or(Errno::EINVAL as i32)).into());
     });
     let pid = Pid::from_raw(started?.id().cast_signed());
+    if let Some(sentinel) = &mut sentinel {
+        sentinel.guard(pid);
+    }
     line.send(pid.as_raw().into());
     let mut kept = Kept {
         command: pid,
@@ -196,6 +202,7 @@ async fn keep(program: OsString, words: Vec<OsString>) -> io::Result<()> {
         has_ended: false,
         is_abandoned: false,
         deadline: i64::from_be_bytes(deadline),
+        sentinel,
         tree,
         line,
     };
@@ -220,6 +227,8 @@ struct Kept {
     is_abandoned: bool,
     /// Time of [`now_ms`] at which all processes are killed.
     deadline: i64,
+    /// `None` once the command has ended, and on a system without a shell.
+    sentinel: Option<Sentinel>,
     tree: Tree,
     line: Line,
 }
@@ -242,6 +251,9 @@ impl Kept {
         }
         if let Some(code) = self.tree.reap(self.command).filter(|_| !self.has_ended) {
             self.has_ended = true;
+            if let Some(sentinel) = self.sentinel.take() {
+                sentinel.dismiss();
+            }
             self.line.send(code.into());
         }
         if self.has_ended && !self.tree.has_child() && self.tree.members(self.command).is_empty() {
