@@ -62,7 +62,7 @@ impl ClusterConfig {
     /// `dir` cannot be written, or has a cluster with another number of nodes.
     pub fn dev_cluster(dir: impl AsRef<Path>, nodes: u64) -> io::Result<Vec<Self>> {
         let dir = dir.as_ref();
-        crate::check_no_tilde(dir).map_err(|help| io::Error::new(io::ErrorKind::InvalidInput, help))?;
+        crate::check_expanded(dir).map_err(|help| io::Error::new(io::ErrorKind::InvalidInput, help))?;
         let ids: Vec<NodeId> = (1..=nodes).collect();
         let ports = PortsFile::of(dir);
         if !ports.exists() {

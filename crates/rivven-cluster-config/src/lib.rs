@@ -18,7 +18,7 @@ pub mod validate;
 mod yaml;
 
 pub use agreement::Compared;
-pub use check::paths::check_no_tilde;
+pub use check::paths::check_expanded;
 pub use error::{ConfigError, ConfigErrorKind};
 pub use load::MAX_CONFIG_BYTES;
 pub use schema::Agreement;

@@ -172,7 +172,7 @@ pub mod configuration {
     pub use rivven_cluster_config::{
         AdminSection, AnonymousAccess, ApiAccessSection, AuditSection, AuditTarget, BackupSection,
         ConfigError, ConfigErrorKind, FoundingSection, GossipSection, IssuerSection, MAX_CONFIG_BYTES,
-        PartitioningSection, Profile, RaftSection, RecordsSection, Renewal, TlsSection, check_no_tilde,
+        PartitioningSection, Profile, RaftSection, RecordsSection, Renewal, TlsSection, check_expanded,
     };
 }
 

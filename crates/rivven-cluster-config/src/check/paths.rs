@@ -1,4 +1,4 @@
-//! Paths that begin with `~`.
+//! Paths that begin with `~` or a variable.
 //!
 //! They are refused and not expanded. A service and its operator have different home directories, so one file would name
 //! two places.
@@ -8,16 +8,20 @@ use std::path::Path;
 use super::Check;
 use crate::ConfigError;
 
-/// Refuses a path that begins with `~`, which only a shell expands. The error is the remedy.
+/// Refuses a path that begins with `~`, or with a variable such as `$HOME` or `%APPDATA%`. Only a shell expands these. The
+/// error is the remedy.
 ///
 /// # Errors
-/// The path begins with `~`.
-pub fn check_no_tilde(path: &Path) -> Result<(), String> {
-    if !path.as_os_str().as_encoded_bytes().starts_with(b"~") {
-        return Ok(());
-    }
+/// The path begins with `~`, `$` or `%`.
+pub fn check_expanded(path: &Path) -> Result<(), String> {
+    let (sign, unexpanded) = match path.as_os_str().as_encoded_bytes().first() {
+        Some(b'~') => ('~', "`~`"),
+        Some(b'$') => ('$', "variables"),
+        Some(b'%') => ('%', "variables"),
+        _ => return Ok(()),
+    };
     Err(format!(
-        "only a shell expands `~`; write the whole path, or ./{} for a name that begins with `~`",
+        "only a shell expands {unexpanded}; write the whole path, or ./{} for a name that begins with `{sign}`",
         path.display()
     ))
 }
@@ -34,8 +38,8 @@ impl Check<'_> {
             ("cluster.backup.copy_program", &config.backup.copy_program),
             ("cluster.audit.file", &config.audit.file),
         ] {
-            if let Some(Err(help)) = path.as_deref().map(check_no_tilde) {
-                return Err(self.invalid(setting, "the path begins with `~`", help));
+            if let Some(Err(help)) = path.as_deref().map(check_expanded) {
+                return Err(self.invalid(setting, "the path is not expanded", help));
             }
         }
         Ok(())

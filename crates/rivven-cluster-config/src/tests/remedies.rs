@@ -175,3 +175,15 @@ fn no_path_begins_with_a_tilde() {
     let refused = ClusterConfig::dev_cluster("~/x", 1).unwrap_err();
     assert_eq!(refused.kind(), std::io::ErrorKind::InvalidInput);
 }
+
+#[test]
+fn no_path_begins_with_a_variable() {
+    for path in ["$HOME/d", "${HOME}/d", "$(VOLUME)/d", "%APPDATA%/d"] {
+        let error = with_variable("DATA_DIR", path).unwrap_err().to_string();
+        assert!(
+            error.contains("only a shell expands variables"),
+            "{path}: {error}"
+        );
+    }
+    with_variable("DATA_DIR", "./$HOME/d").unwrap();
+}

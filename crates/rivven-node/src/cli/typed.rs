@@ -12,7 +12,7 @@ use clap::{
     builder::{PathBufValueParser, TypedValueParser as _, ValueParser},
 };
 use encoding_rs::{Encoding, UTF_8};
-use rivven_cluster::configuration::check_no_tilde;
+use rivven_cluster::configuration::check_expanded;
 
 /// Lets every argument of `command` and its subcommands take a negative number, which would otherwise be a flag.
 pub(crate) fn with_negative_numbers(command: Command) -> Command {
@@ -24,9 +24,10 @@ pub(crate) fn with_negative_numbers(command: Command) -> Command {
         .mut_subcommands(with_negative_numbers)
 }
 
-/// Makes every path of `command` and its subcommands refuse a leading `~`, which shells keep in `--data-dir=~/x`.
+/// Makes every path of `command` and its subcommands refuse a leading `~` or variable. Shells keep the `~` of
+/// `--data-dir=~/x`.
 pub(crate) fn with_checked_paths(command: Command) -> Command {
-    let checked = PathBufValueParser::new().try_map(|path| check_no_tilde(&path).map(|()| path));
+    let checked = PathBufValueParser::new().try_map(|path| check_expanded(&path).map(|()| path));
     command
         .mut_args(
             |arg| match arg.get_value_parser().type_id() == ValueParser::path_buf().type_id() {

@@ -67,8 +67,10 @@ impl KeySources {
 
 /// Stores `key` at `path`, unless a file is there. Of several processes that start at once, one wins.
 fn create_if_missing(path: &Path, key: &GossipKey) -> io::Result<()> {
-    if path.as_os_str().as_encoded_bytes().starts_with(b"~") {
-        return Err(io::Error::other("`~` is not expanded, so write the whole path"));
+    if matches!(path.as_os_str().as_encoded_bytes(), [b'~' | b'$' | b'%', ..]) {
+        return Err(io::Error::other(
+            "`~` and variables are not expanded, so write the whole path",
+        ));
     }
     if path.try_exists()? {
         return Ok(());

@@ -174,7 +174,7 @@ impl Environment {
         let tls_dir = set(TLS_DIR_VARIABLE).map(PathBuf::from);
         if let Some(Err(help)) = tls_dir
             .as_deref()
-            .map(rivven_cluster::configuration::check_no_tilde)
+            .map(rivven_cluster::configuration::check_expanded)
         {
             return Err(Failure::usage(
                 "no-certificate",

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_cluster::{PeerAddr, configuration::check_no_tilde, disk};
+use rivven_cluster::{PeerAddr, configuration::check_expanded, disk};
 use rivven_transport::{Carrier, identity::SanTemplate};
 use rivven_types::internal::ShellCommand;
 use serde::Deserialize;
@@ -66,7 +66,7 @@ impl Contexts {
                 .map(PathBuf::from)
         };
         if let Some(path) = variable(FILE_VARIABLE) {
-            check_no_tilde(&path)
+            check_expanded(&path)
                 .map_err(|help| Failure::usage("bad-contexts", format!("{FILE_VARIABLE}: {help}")))?;
             return Ok(path);
         }
@@ -114,7 +114,7 @@ impl Contexts {
             let servers = servers.collect::<Result<_, _>>();
             let template = context.name_template.map(|template| template.parse()).transpose();
             let carrier = context.carrier.map(|carrier| carrier.parse()).transpose();
-            check_no_tilde(&context.tls_dir).map_err(|help| wrong("tls_dir", &help))?;
+            check_expanded(&context.tls_dir).map_err(|help| wrong("tls_dir", &help))?;
             let context = Context {
                 servers: servers.map_err(|error| wrong("servers", &error))?,
                 tls_dir: home.join(context.tls_dir),
