@@ -105,6 +105,30 @@ fn a_panic_fails_the_run_wherever_it_is_caught_unless_it_is_allowed() {
 }
 
 #[test]
+fn a_node_that_its_program_shuts_down_has_not_stopped_by_itself() {
+    run(0, async |world| {
+        let hosts = world.cluster(3, |node| Cluster::start(node.config())).await;
+        hosts[1].cluster().unwrap().shutdown().await;
+        sleep(SECOND).await;
+    });
+}
+
+#[test]
+fn a_node_whose_task_fails_has_stopped_by_itself() {
+    check_fails(
+        &["node 2 stopped by itself: the task `controller` has panicked"],
+        || {
+            run(0, async |world| {
+                let hosts = world.cluster(3, |node| Cluster::start(node.config())).await;
+                let lifecycle = hosts[1].cluster().unwrap().lifecycle();
+                lifecycle.supervisor().plant_panic("controller");
+                sleep(SECOND).await;
+            });
+        },
+    );
+}
+
+#[test]
 fn each_call_of_a_helper_runs_its_own_scenario() {
     let helper = |holds: bool| run(0, move |_| async move { assert!(holds, "the second one") });
     helper(true);

@@ -5,7 +5,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use rivven_cluster::{Cluster, Lead, Partition, PartitionMap, Start, TopicId, TopicName};
+use rivven_cluster::{Check, Cluster, Lead, Partition, PartitionMap, Start, TopicId, TopicName};
 use rivven_types::NodeId;
 
 use crate::{Trace, machine::Machine};
@@ -69,12 +69,15 @@ impl Oracle {
         }
     }
 
-    /// A node stops by itself only if its disk has failed.
+    /// A node stops by itself only if its disk has failed. Its program may stop it at any time.
     fn look_for_failure(&self, machine: &Machine, cluster: &Cluster) {
         if machine.log().is_off() {
             return;
         }
-        let failures = cluster.liveness().into_iter().filter(|check| !check.ok);
+        // A shutdown or a kill aborts the node's tasks, and then stops Raft. A failed task has a check of its own.
+        let is_ended = cluster.tasks().is_aborted();
+        let is_expected = |check: &Check| check.ok || (is_ended && check.name == "raft_running");
+        let failures = cluster.liveness().into_iter().filter(|check| !is_expected(check));
         for failure in failures {
             let boot = cluster.status().boot_epoch;
             if self.seen().failed.insert(machine.id(), boot) != Some(boot) {
