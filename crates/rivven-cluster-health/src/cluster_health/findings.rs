@@ -167,10 +167,15 @@ fn closing(survey: &Survey, group: &Group) -> Option<HealthFinding> {
 }
 
 fn not_founded(survey: &Survey) -> HealthFinding {
-    let waits = survey
-        .report(survey.asked)
-        .and_then(|report| report.waits.clone())
-        .unwrap_or_else(|| "the founders have not met yet".to_owned());
+    let report = survey.report(survey.asked);
+    let mut problems = report.into_iter().flat_map(|report| &report.problems);
+    // The finding of that problem has the whole explanation.
+    let waits = if problems.any(|problem| problem.kind() == Some(ProblemKind::FoundingOff)) {
+        "no operator has asked for a new cluster".to_owned()
+    } else {
+        let waits = report.and_then(|report| report.waits.clone());
+        waits.unwrap_or_else(|| "the founders have not met yet".to_owned())
+    };
     let nodes: Vec<NodeId> = survey.answers.keys().copied().collect();
     let finding = survey.finding(ProblemKind::NotFounded, &nodes).message(&waits);
     match survey.unanswered.first() {

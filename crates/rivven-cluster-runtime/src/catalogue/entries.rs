@@ -101,7 +101,8 @@ catalogue! {
     /// The data directory is empty, no cluster was found, and no operator has asked for a new one.
     FoundingOff("founding-off", Degraded, "it finds no cluster, and may found none") {
         remedy: "make a member reachable, or start the node with its own data directory. If all members have lost their data, restore a backup. To begin a new, empty cluster, run `rivven-node found --data-dir DIR` once",
-        command: OnNode(CHECK_CONFIG),
+        // Not `found`, which would create a second cluster if it is pasted while a volume is missing.
+        command: OnNode("ls -la {data_dir}"),
         actions: &[UseOwnDataDir],
         last_resorts: &[RestoreBackup],
         explains: &[NotFounded],
