@@ -4,7 +4,7 @@ use std::{fs, path::Path, process::Command};
 
 use rivven_node::harness::Harness;
 
-use crate::support::{LIMIT, fails, options, prints, program};
+use crate::support::{LIMIT, options, prints, program, said};
 
 fn found(data_dir: &Path, wait: &str) -> Command {
     let mut command = program(["found", "--wait", wait, "--data-dir"]);
@@ -19,12 +19,17 @@ async fn one_command_founds_a_cluster_whose_certificates_have_no_permit() {
         fs::remove_file(harness.dir().join(format!("tls/node-{node}/founding.permit"))).unwrap();
     }
     let data_dir = harness.node(2).unwrap().spec().data_dir.clone();
-    fails(&mut found(&data_dir, "1s"), 1, "not-founded");
+    let (text, code) = said(found(&data_dir, "1s").output().unwrap());
+    assert!(
+        text.contains("waiting up to 1s") && text.contains("error[not-founded]"),
+        "{text}"
+    );
+    assert_eq!(code, Some(1));
     assert!(!data_dir.join("found.order").exists());
 
     harness.start_all().unwrap();
-    let said = prints(&mut found(&data_dir, "1m"));
-    assert_eq!(said.trim(), "the node belongs to a cluster");
+    let text = prints(&mut found(&data_dir, "1m"));
+    assert_eq!(text.lines().last(), Some("the node belongs to a cluster"));
     harness.wait_ready(&harness.ids(), LIMIT).await.unwrap();
     assert!(prints(&mut found(&data_dir, "1m")).contains("nothing was changed"));
     assert!(!data_dir.join("found.order").exists());

@@ -40,7 +40,13 @@ pub(crate) struct FoundArgs {
 pub(crate) fn run(FoundArgs { data_dir, wait }: &FoundArgs, out: &mut Output) -> Result<(), Failure> {
     let dir = data_dir.display();
     // An order in a mistyped directory would lie in wait for a node that starts there by mistake.
-    if !appears(&data_dir.join(IDENTITY_FILE), *wait)? {
+    let identity = data_dir.join(IDENTITY_FILE);
+    if !disk::exists(&identity)? {
+        out.line(format_args!(
+            "no node has started in {dir} yet; waiting up to {wait:?} for one"
+        ));
+    }
+    if !appears(&identity, *wait)? {
         let message = format!("no node has started in {dir}; start the node, or name its data directory");
         return Err(Failure::runtime("not-founded", message));
     }
@@ -48,6 +54,7 @@ pub(crate) fn run(FoundArgs { data_dir, wait }: &FoundArgs, out: &mut Output) ->
     let was_member = disk::exists(&founding)?;
     if !was_member {
         offline::order_founding(data_dir)?;
+        out.line(format_args!("waiting up to {wait:?} for the founders to agree"));
     }
     if !appears(&founding, *wait)? {
         let message = format!(
