@@ -5,6 +5,7 @@
 mod choice;
 pub(crate) mod directory;
 mod estimate;
+mod history;
 mod inspect;
 pub(crate) mod keys;
 pub(crate) mod proof;

@@ -260,6 +260,42 @@ async fn a_start_on_empty_disks_deletes_no_backup_and_a_deleted_topic_ages_out()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_records_follow_the_founding_whose_keys_were_restored() {
+    for has_topic in [true, false] {
+        let mut site = Site::start(Shell::prepare(1)).await;
+        site.produce("orders", 0..20);
+        // The two foundings must not end at the same entry of their logs.
+        for _ in 0..20 {
+            site.run("kv put beat yes");
+        }
+        site.run("backup save saved");
+
+        site.0.0.kill_all().unwrap();
+        site.0.0.wipe(1).unwrap();
+        rivven_cluster::offline::order_founding(&site.0.0.node(1).unwrap().spec().data_dir).unwrap();
+        site.start_nodes(&[1]).await;
+        if has_topic {
+            until("the topic is created", async || {
+                let create = "topic create orders --partitions 2 --replication-factor 1";
+                ensure!(site.command(create).output()?.status.success());
+                Ok(())
+            })
+            .await;
+            site.produce("orders", 0..3);
+        }
+        site.run("backup save saved");
+
+        site.0.0.kill_all().unwrap();
+        let first = site.only_file("saved", ".other-history.backup");
+        let told = site.restore_keys_with(&format!(" --keys {}", first.display()));
+        assert!(told.contains("-job-records --backup 1"), "{told}");
+        site.start_nodes(&[1]).await;
+        site.run("backup restore saved --timeout 30s");
+        assert_eq!(site.read("orders").len(), 20);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_old_disk_does_not_hide_that_the_backup_has_more() {
     let mut site = Site::start(Shell::prepare(1)).await;
     site.produce("orders", 0..10);

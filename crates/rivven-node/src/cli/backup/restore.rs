@@ -12,6 +12,7 @@ use rivven_types::internal::ShellCommand;
 
 use super::{
     directory::{Directory, Series, Versions},
+    history::Fitting,
     keys::{Chosen, parts, several_clusters, user_keys},
 };
 use crate::cli::{
@@ -59,10 +60,42 @@ pub(super) fn run(mut args: RestoreArgs, out: &mut Output) -> Result<(), Failure
         return restore_keys(&directory, &target, &args, out);
     }
     let mut records = args.records;
-    let choose = async |session: &mut Session| choose_records(session, directory, &records).await;
-    (records.path, records.other_dirs) = Session::run(&records.connection, choose)?;
+    let follow = async |session: &mut Session| follow_keys(session, &directory, &records).await;
+    if let Some((dir, number)) = Session::run(&records.connection, follow)? {
+        remark(&format!(
+            "the restored keys belong to backup {number} in {}; later backups are of another history",
+            dir.display()
+        ));
+        records.path = dir;
+        records.backup = Some(number);
+    } else {
+        let choose = async |session: &mut Session| choose_records(session, directory, &records).await;
+        (records.path, records.other_dirs) = Session::run(&records.connection, choose)?;
+    }
     records.target.fill = true;
     records::run(&records, Caller::Backup, out)
+}
+
+/// Directory and number of the records that belong to the keys of a restored cluster. `None` if these are the newest,
+/// or if the user has chosen a backup, or only topics that do not wait for their records.
+async fn follow_keys(
+    session: &mut Session,
+    directory: &Directory,
+    args: &records::RestoreArgs,
+) -> Result<Option<(PathBuf, u64)>, Failure> {
+    let refoundings = session.admin.refoundings().await?.refoundings;
+    let restore = refoundings.first().filter(|last| last.cause != "recovered");
+    let Some(restore) = restore.filter(|_| args.backup.is_none()) else {
+        return Ok(None);
+    };
+    let partitions = session.admin.assignments().await?.partitions;
+    let is_waiting = partitions.iter().any(|partition| {
+        partition.leader.is_none() && (args.topics.is_empty() || args.topics.contains(&partition.topic))
+    });
+    match is_waiting || args.topics.is_empty() {
+        true => directory.records_after(restore),
+        false => Ok(None),
+    }
 }
 
 fn restore_keys(
@@ -124,6 +157,7 @@ fn restore_keys(
     if is_empty {
         out.line("warning: this backup brings back no key, topic or state");
     }
+    let fitting = directory.records_for(&chosen.saved, &chosen.content.report);
     drop(chosen);
     if args.records.plan {
         let report = target.check(&file, origin)?;
@@ -142,7 +176,11 @@ fn restore_keys(
     }
     target.restore(&file, origin, out)?;
     if has_records {
-        let mut command = ShellCommand::new("rivven-node backup restore").operand(directory.path.display());
+        let command = ShellCommand::new("rivven-node backup restore");
+        let mut command = match fitting {
+            Fitting::Backup { dir, number } => command.operand(dir.display()).option("--backup", number),
+            Fitting::Newest | Fitting::Unknown => command.operand(directory.path.display()),
+        };
         if let Some(until_ms) = args.records.until {
             command = command.option("--until", format_args!("@{until_ms}"));
         }

@@ -179,7 +179,7 @@ pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Resul
 
 fn require_topics(archive: &Archive) -> Result<(), Failure> {
     if archive.topics().is_empty() {
-        let message = "the chosen backup has no topic; `backup list` shows what the others have";
+        let message = "the chosen backup has no topic; choose another with --backup N, from `backup list`";
         return Err(Failure::runtime("nothing-to-restore", message));
     }
     Ok(())
