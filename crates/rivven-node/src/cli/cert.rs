@@ -156,7 +156,7 @@ pub(crate) fn run(command: CertCommand, out: &mut Output) -> Result<(), Failure>
             name_template,
         } => {
             let holder = holder.subject();
-            let access = access(holder.as_ref(), role, (read, write))?;
+            let access = access(role, (read, write))?;
             issue(&ca, holder, (access, &name_template), out)
         }
         CertCommand::Renew(args) => renew::run(args, out),
@@ -203,7 +203,6 @@ fn init(
 
 /// Role and keys that the command names.
 fn access(
-    holder: Option<&Subject>,
     role: Option<AccessRole>,
     (read, write): (Vec<String>, Vec<String>),
 ) -> Result<AccessChange, Failure> {
@@ -215,14 +214,6 @@ fn access(
         .collect();
     if grants.is_empty() {
         return Ok(AccessChange { role, keys: None });
-    }
-    let is_admin = match role {
-        Some(role) => role == AccessRole::Admin,
-        None => matches!(holder, Some(Subject::Operator(_))),
-    };
-    if is_admin {
-        let message = "an admin may use all keys; choose another role with --role, or name no prefixes";
-        return Err(Failure::usage("bad-grant", message));
     }
     let grants = KeyGrants::new(grants).map_err(|error| Failure::usage("bad-grant", error))?;
     let keys = Some(grants);

@@ -157,6 +157,18 @@ mod tests {
     }
 
     #[test]
+    fn prefixes_keep_the_role_and_are_refused_for_an_admin() {
+        let dir = tempfile::tempdir().unwrap();
+        let out = dir.path();
+        write_cluster(out, &[1]).unwrap();
+        assert_eq!(issue(out, "operator/v", None, Some("a/")), "bad-grant");
+        assert_eq!(issue(out, "operator/v", Some(AccessRole::Viewer), None), "viewer");
+        assert_eq!(issue(out, "operator/v", None, Some("a/")), "viewer, write a/");
+        assert_eq!(issue(out, "client/c", Some(AccessRole::Admin), None), "admin");
+        assert_eq!(issue(out, "client/c", None, Some("a/")), "bad-grant");
+    }
+
+    #[test]
     fn a_copy_of_the_authority_issues_only_rights_that_are_named() {
         let dir = tempfile::tempdir().unwrap();
         let copy = dir.path();

@@ -263,6 +263,9 @@ pub enum IdentityError {
         /// Holder of the certificate.
         holder: super::Holder,
     },
+    /// Keys were granted to a holder with the role admin, whom they would not restrict. Nothing was written.
+    #[error("an admin may use all keys; choose another role with --role, or name no prefixes")]
+    AdminWithKeys,
     /// The operating system gave no randomness. Nothing was written.
     #[error(transparent)]
     Entropy(#[from] rivven_crypto::EntropyError),
@@ -326,6 +329,7 @@ impl IdentityError {
             Self::Issue { .. } => "identity-issue-failed",
             Self::BadRequest { .. } => "bad-certificate-request",
             Self::TrustRefused { .. } => "trust-refused",
+            Self::AdminWithKeys => "bad-grant",
             Self::RightsUnknown { .. } => "rights-unknown",
             Self::Entropy(_) => "no-entropy",
         }

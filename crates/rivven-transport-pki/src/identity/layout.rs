@@ -194,6 +194,7 @@ fn issue(
         EarlierRights::Unknown | EarlierRights::None => None,
         EarlierRights::Known(earlier) => Some(earlier),
     };
+    access.check(subject, earlier.as_ref())?;
     let authority = access.apply(authority, earlier);
     if files.key.exists() {
         let renewed = renew(&files, &authority, subject, template)?;
@@ -219,6 +220,18 @@ fn issue(
 }
 
 impl AccessChange {
+    /// Refuses granted keys for a holder that becomes or stays an admin.
+    fn check(&self, subject: &Subject, earlier: Option<&Access>) -> Result<(), IdentityError> {
+        let is_admin = match self.role.or(earlier.map(Access::role)) {
+            Some(role) => role == AccessRole::Admin,
+            None => matches!(subject, Subject::Operator(_)),
+        };
+        if is_admin && self.keys.as_ref().is_some_and(|keys| !keys.list().is_empty()) {
+            return Err(IdentityError::AdminWithKeys);
+        }
+        Ok(())
+    }
+
     /// Lets `authority` issue a certificate with these permissions, and otherwise with `earlier` ones.
     fn apply(self, authority: CertificateAuthority, earlier: Option<Access>) -> CertificateAuthority {
         let earlier_keys = earlier.as_ref().and_then(Access::keys).cloned();
