@@ -13,6 +13,10 @@ const NAME_TOKEN: &str = "name a file with a valid token with --admin-token, or 
                           data directory on its machine; `rivven-node token create` creates a token, and an operator \
                           certificate with --server and --tls-dir replaces it";
 
+/// Remedy for a node that cannot prove that it knows a token.
+const ASK_EARLIER_RELEASE: &str = "until this node is upgraded, use an operator certificate with --server and --tls-dir, \
+                                   or the `rivven-node` of the node's own release";
+
 /// Kind of a failure; it selects the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FailureKind {
@@ -218,6 +222,10 @@ impl From<ClientError> for Failure {
                     _ => body.remedy,
                 });
             }
+            ClientError::Unproven {
+                is_earlier_release: true,
+                ..
+            } => failure.help = Some(ASK_EARLIER_RELEASE.to_owned()),
             ClientError::Unproven { .. } => failure.help = Some(NAME_TOKEN.to_owned()),
             ClientError::Unreachable { .. } => {
                 failure.help =

@@ -22,7 +22,7 @@ pub enum ClientError {
     #[error(
         "the token was not sent, because {address} has not proved that it knows it: {}",
         if *is_earlier_release {
-            "it is a node of an earlier release, or no node"
+            "it is a node of release 0.1, which has no such proof, or it is no node"
         } else {
             "the token is wrong or revoked, or another program listens there"
         }
@@ -88,6 +88,10 @@ impl ClientError {
     pub fn code(&self) -> &str {
         match self {
             Self::Unreachable { .. } => "node-unreachable",
+            Self::Unproven {
+                is_earlier_release: true,
+                ..
+            } => "token-not-sent",
             Self::Unproven { .. } => "wrong-token",
             Self::NoAnswer { .. } => "no-answer",
             Self::Refused { body, .. } => &body.code,

@@ -34,6 +34,8 @@ struct Mock {
 enum MockAnswer {
     /// Refuses each request, and names this token file.
     Refuse(PathBuf),
+    /// Refuses each request and ignores the challenge, as a node of release 0.1 does.
+    Ignore,
     /// Passes each request on to the node at this address.
     Relay(SocketAddr),
 }
@@ -64,6 +66,7 @@ impl Mock {
                     file.display(),
                     rivven_types::ClusterId::from_bytes([1; 16])
                 ),
+                MockAnswer::Ignore => "HTTP/1.1 401 No\r\ncontent-length: 0\r\n\r\n".to_owned(),
                 MockAnswer::Relay(node) => {
                     let mut node = BufReader::new(TcpStream::connect(node).await.ok()?);
                     node.write_all(head.as_bytes()).await.ok()?;
@@ -84,7 +87,8 @@ impl Mock {
     }
 
     /// Runs `command` with the address of this server after `scheme`, and checks that it fails without sending a token.
-    async fn gets_no_token(&self, mut command: Command, scheme: &str) {
+    /// Returns its output.
+    async fn gets_no_token(&self, mut command: Command, scheme: &str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         command.arg(format!("--admin={scheme}{}", listener.local_addr().unwrap()));
         let mut connections = JoinSet::new();
@@ -107,6 +111,7 @@ impl Mock {
             text.contains("the token was not sent") && exit != Some(0),
             "{command:?}: {text}"
         );
+        text
     }
 }
 
@@ -142,5 +147,12 @@ async fn a_token_goes_only_to_a_server_that_knows_it() {
             relaying.gets_no_token(command(), "").await;
         }
     }
+    let mut list = program(["member", "list", "--admin-token"]);
+    list.arg(&named);
+    let text = mock(MockAnswer::Ignore).gets_no_token(list, "").await;
+    assert!(
+        text.contains("[token-not-sent]") && text.contains("until this node is upgraded"),
+        "{text}"
+    );
     other.shutdown().await;
 }
