@@ -136,7 +136,7 @@ fn partitions_are_managed_from_the_shell(harness: &Harness) {
 /// A key rotation that is requested from one of three members reaches all of them.
 #[tokio::test]
 async fn the_keys_of_gossip_are_changed_with_one_command() {
-    let mut harness = crate::support::cluster(3).await;
+    let mut harness = cluster(3).await;
     let spec = harness.node(2).unwrap().spec().clone();
     let rotate = |more: &[&str]| {
         let mut command = program(["gossip-keys", "rotate", "--admin", &spec.admin.to_string()]);
