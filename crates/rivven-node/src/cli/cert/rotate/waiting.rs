@@ -215,14 +215,15 @@ fn users(rotation: &Rotation, survey: &Survey, directory: &[CertificateRecord]) 
             holders.entry(holder).or_default().insert(&certificate.issuer);
         }
     }
+    let mut all = Vec::new();
     if holders.is_empty() && rotation.stage() != RotationStage::Finished {
-        return vec![Waiting {
+        all.push(Waiting {
             holder: "clients".into(),
             state: "the cluster does not list their certificates yet".into(),
             todo: "wait some seconds, or finalise the level: rivven-node feature finalize rivven 3".into(),
             before: 3,
             is_member: false,
-        }];
+        });
     }
     if let Some(own) = &survey.own {
         holders.entry(own.holder.clone()).or_default().insert(&own.issuer);
@@ -233,9 +234,8 @@ fn users(rotation: &Rotation, survey: &Survey, directory: &[CertificateRecord]) 
     let earlier = holders.into_iter().filter(|(holder, issuers)| {
         !holder.subject().is_member() && !new.is_some_and(|new| issuers.contains(new))
     });
-    earlier
-        .map(|(holder, issuers)| user(&holder, issuers.is_empty(), rotation))
-        .collect()
+    all.extend(earlier.map(|(holder, issuers)| user(&holder, issuers.is_empty(), rotation)));
+    all
 }
 
 fn user(holder: &Holder, is_unseen: bool, rotation: &Rotation) -> Waiting {

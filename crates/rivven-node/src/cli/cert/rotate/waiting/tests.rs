@@ -132,6 +132,16 @@ fn holders_that_the_cluster_has_not_reached_are_named() {
     let earlier = NodeIdentity::load(&ca.join("node-1")).unwrap();
     let mut rotation = Rotation::open(&ca).unwrap();
     rotation.begin().unwrap();
+    // A cluster that has just started lists no certificate, and the holder still needs its instruction.
+    let mut started = answers(Vec::new());
+    started.certificates.certificates.clear();
+    let expected = [
+        "clients … does not list",
+        "client/jobs … ca/ca.pem before step 2",
+        "token/grafana",
+        "any other client",
+    ];
+    check(&rotation, &started, &expected);
     rotation.issue(|_| false).unwrap();
     rotation.switch_key().unwrap();
     let mut survey = answers(Vec::new());
