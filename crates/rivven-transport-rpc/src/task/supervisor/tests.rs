@@ -6,7 +6,6 @@ use tokio::{sync::oneshot, time::sleep};
 use tracing::{Event, Metadata, Subscriber, span};
 
 use super::*;
-use super::*;
 use crate::TaskGroup;
 
 async fn settle() {
