@@ -278,7 +278,8 @@ impl Client {
     /// # Panics
     /// Called outside a tokio runtime.
     pub async fn connect(config: ClientConfig) -> Result<Self, ClientError> {
-        let client = Self::over(config.open_transport()?, &config.nodes, config.connect_timeout).await?;
+        let client =
+            Self::over_within(config.open_transport()?, &config.nodes, config.connect_timeout).await?;
         Ok(Self {
             carrier: config.carrier,
             ..client
@@ -287,7 +288,11 @@ impl Client {
 
     /// Client over `transport`, which it owns.
     #[doc(hidden)]
-    pub async fn over(
+    pub async fn over(transport: Transport, nodes: &[PeerAddr]) -> Result<Self, ClientError> {
+        Self::over_within(transport, nodes, DEFAULT_TIMEOUT).await
+    }
+
+    async fn over_within(
         transport: Transport,
         nodes: &[PeerAddr],
         timeout: Duration,

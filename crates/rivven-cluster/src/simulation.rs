@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_client::{Client, ClientError, client::DEFAULT_TIMEOUT};
+use rivven_cluster_client::{Client, ClientError};
 use rivven_cluster_controller::Lead;
 use rivven_transport::Transport;
 use rivven_types::{PeerAddr, internal::lock};
@@ -78,5 +78,5 @@ pub async fn kill(cluster: &Cluster) {
 /// # Errors
 /// No node answers.
 pub async fn connect(transport: Transport, nodes: &[PeerAddr]) -> Result<Client, ClientError> {
-    Client::over(transport, nodes, DEFAULT_TIMEOUT).await
+    Client::over(transport, nodes).await
 }
