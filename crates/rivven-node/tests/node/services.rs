@@ -16,7 +16,6 @@ use std::{
 
 use anyhow::ensure;
 use cluster_rig::Rig;
-use futures_util::future::join_all;
 use rivven_admin::{AdminOptions, AdminService, AdminToken, TOKEN_BYTES};
 use rivven_cluster::{
     Cluster, ClusterConfig, HealthState, Profile, offline,
