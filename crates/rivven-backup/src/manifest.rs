@@ -119,6 +119,12 @@ impl SavedTopic {
         self.id != later.id && self.records() > 0 || pairs.any(|(own, later)| own.has_more_than(later))
     }
 
+    /// Whether a partition has records here, and begins after the last of them in `later`.
+    pub(crate) fn ends_before(&self, later: &Self) -> bool {
+        let mut pairs = self.partitions.iter().zip(&later.partitions);
+        pairs.any(|(own, later)| !own.offsets.is_empty() && own.offsets.end <= later.offsets.start)
+    }
+
     pub(crate) fn files(&self) -> impl Iterator<Item = &SavedFile> {
         self.partitions.iter().flat_map(|partition| &partition.files)
     }

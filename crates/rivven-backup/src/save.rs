@@ -107,6 +107,9 @@ impl Backups {
         let directory = Arc::new(self.blocking(open).await?);
         let (planned, unreadable_offsets) = self.plan(&options.readable_topics(), taken_ms).await?;
         let known_s = self.last_known_s(&note, options).await;
+        if self.knows_no_backup(&note).await {
+            self.keep_uncomparable(&directory, &planned).await?;
+        }
         self.keep_lost_topics(&directory, known_s, options, &planned)
             .await?;
         for topic in planned.iter().flatten() {
@@ -183,6 +186,34 @@ impl Backups {
             false => stored.listed_s.max(stored.taken_s),
         };
         known_s.filter(|_| stored.place == note.place)
+    }
+
+    /// Whether the cluster remembers no run of the writer of `note`, as after a new founding.
+    async fn knows_no_backup(&self, note: &BackupNote) -> bool {
+        // A schedule also notes the time of a backup that it has only found.
+        let has_no_run = |stored: BackupNote| {
+            stored.listed_s.is_none() && (stored.node.is_some() || stored.taken_s.is_none())
+        };
+        let stored = note.load(&self.kv).await;
+        stored.is_ok_and(|stored| stored.is_none_or(has_no_run))
+    }
+
+    /// Sets the previous backup aside if a partition begins after its saved records. No record then shows that both are of one
+    /// history, and another founding gives its topics the same ids.
+    async fn keep_uncomparable(
+        &self,
+        directory: &Arc<DirectoryWriter>,
+        planned: &[Result<PlannedTopic, ArchiveError>],
+    ) -> Result<(), ArchiveError> {
+        let is_passed = |saved: &SavedTopic| {
+            let current = planned.iter().flatten().find(|topic| topic.saved.id == saved.id);
+            current.is_some_and(|current| saved.ends_before(&current.saved))
+        };
+        if directory.newest_previous(is_passed).is_none() {
+            return Ok(());
+        }
+        let directory = Arc::clone(directory);
+        self.blocking(move || directory.keep_previous()).await
     }
 
     /// Sets the previous backup aside if it has a topic that the cluster lacks, and the cluster does not remember that backup.

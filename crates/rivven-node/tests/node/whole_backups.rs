@@ -296,6 +296,40 @@ async fn the_records_follow_the_founding_whose_keys_were_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_founding_that_has_trimmed_the_same_topic_deletes_no_backup_of_records() {
+    let mut site = Site::start(Shell::prepare(1)).await;
+    site.0.app("produce orders -p 0", b"only\ncopy\n");
+    site.run("backup save saved --keep 1");
+
+    site.0.0.kill_all().unwrap();
+    site.0.0.wipe(1).unwrap();
+    rivven_cluster::offline::order_founding(&site.0.0.node(1).unwrap().spec().data_dir).unwrap();
+    site.start_nodes(&[1]).await;
+    // The first topic of each founding has the same id.
+    until("the topic is created", async || {
+        let create = "topic create orders --partitions 1 --replication-factor 1";
+        ensure!(site.command(create).output()?.status.success());
+        Ok(())
+    })
+    .await;
+    for _ in 0..3 {
+        site.produce("orders", 0..5);
+        site.run("topic trim orders --before latest");
+        site.produce("orders", 5..6);
+        site.run("backup save saved --keep 1");
+    }
+    // The backups of the new founding age out, although it trims past them too.
+    let listed = site.run("backup list saved");
+    assert_eq!(
+        listed.matches("of which the cluster has lost").count(),
+        1,
+        "{listed}"
+    );
+    site.run("backup restore saved orders --as copy --backup 1");
+    assert_eq!(site.run("consume copy --exit"), "only\ncopy\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_old_disk_does_not_hide_that_the_backup_has_more() {
     let mut site = Site::start(Shell::prepare(1)).await;
     site.produce("orders", 0..10);
