@@ -4,7 +4,10 @@ use std::{fs, path::PathBuf, process::Command, time::Duration};
 
 use tempfile::TempDir;
 
-use super::{IdentityError, Label, NodeIdentity, Rotation, SanTemplate, Subject, create_own, issue_to};
+use super::{
+    AccessChange, AccessRole, IdentityError, Label, NodeIdentity, Rotation, SanTemplate, Subject, create_own,
+    issue_with_access,
+};
 use crate::internal::IdentityDetails as _;
 
 const CLUSTER: &str = "subjectAltName=URI:rivven://7d1f7a52-6f0e-4c1e-9b1d-0c7f6f5a1b11/ca";
@@ -85,7 +88,11 @@ fn an_authority_with_any_subject_issues_certificates_and_can_be_replaced() {
             "Issuing"
         );
         let client = Subject::Client(Label::new("billing").unwrap());
-        issue_to(company.0.path(), &client, &SanTemplate::default()).unwrap();
+        let access = AccessChange {
+            role: Some(AccessRole::Client),
+            keys: None,
+        };
+        issue_with_access(company.0.path(), &client, &SanTemplate::default(), access).unwrap();
         company
             .shell("openssl verify -CAfile root.pem -untrusted ca.pem tls/node.pem client-billing/node.pem");
 
