@@ -84,7 +84,7 @@ spec:
       # Do not set shareProcessNamespace: the node could then read the files of the container `renewal`.
       initContainers:
         - name: certificate # creates the certificate before the node starts
-          image: rivven-node:0.1.5
+          image: rivven-node:0.2.0
           args: [cert, renew, --config, /etc/rivven/rivven.yaml, --ca-key, /etc/rivven-ca/tls.key]
           resources:
             requests: { cpu: 10m, memory: 64Mi }
@@ -99,7 +99,7 @@ spec:
             - { name: config, mountPath: /etc/rivven, readOnly: true }
       containers:
         - name: rivven
-          image: rivven-node:0.1.5
+          image: rivven-node:0.2.0
           args: [run, --config, /etc/rivven/rivven.yaml]
           env:
             - name: RIVVEN_CLUSTER__ZONE # empty before Kubernetes 1.35, which copies the label from the machine
@@ -123,7 +123,7 @@ spec:
             - { name: own-certificate, mountPath: /run/rivven, readOnly: true } # the node cannot choose what is signed
             - { name: config, mountPath: /etc/rivven, readOnly: true }
         - name: renewal # renews the certificate; listens on no port
-          image: rivven-node:0.1.5
+          image: rivven-node:0.2.0
           args: [cert, renew, --config, /etc/rivven/rivven.yaml, --ca-key, /etc/rivven-ca/tls.key, --watch]
           resources:
             requests: { cpu: 10m, memory: 64Mi }

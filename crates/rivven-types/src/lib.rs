@@ -48,7 +48,7 @@ pub mod internal {
 }
 
 /// Version that a node reports: that of these crates, with the commit if cargo has fetched them from git, as in
-/// `0.1.5+5f2c81d`. The variable `RIVVEN_VERSION` replaces it when they are compiled.
+/// `0.2.0+5f2c81d`. The variable `RIVVEN_VERSION` replaces it when they are compiled.
 pub const VERSION: &str = match option_env!("RIVVEN_VERSION") {
     Some(version) => version,
     None => env!("CARGO_PKG_VERSION"),

@@ -7,7 +7,7 @@ printf '[engine]\nhelper_binaries_dir = ["%s"]\n' "$TOOLS/lib/podman" >/etc/cont
 image() { buildah --root "$PWD/images" --storage-driver vfs "$@"; }
 
 cp "$1" "dist/$2"
-image build --quiet --file "$3" --tag rivven-node:0.1.5 dist
+image build --quiet --file "$3" --tag rivven-node:0.2.0 dist
 
 # Copies the libraries of a program. A static one has none.
 copy_libraries() {
@@ -25,5 +25,5 @@ add() {
     ctr --namespace k8s.io image import image.tar
     rm image.tar
 }
-add rivven-node:0.1.5 '' libraries docker.io/library/rivven-node:0.1.5
+add rivven-node:0.2.0 '' libraries docker.io/library/rivven-node:0.2.0
 add scratch 'ENTRYPOINT ["/usr/bin/sleep", "infinity"]' pause localhost/pause:1
