@@ -203,7 +203,8 @@ pub(super) struct Http {
 impl Http {
     pub(super) fn new() -> Result<Self> {
         let node = Node::start()?;
-        let created = node.administer("POST /v1/tokens\n\n{\"name\":\"fuzz\",\"role\":\"client\"}")?;
+        let client = r#"{"name":"fuzz","role":"client","write":["","rivven/deleted-records/"]}"#;
+        let created = node.administer(&format!("POST /v1/tokens\n\n{client}"))?;
         let created: serde_json::Value = serde_json::from_slice(&created)?;
         let token = created.get("token").and_then(serde_json::Value::as_str);
         Ok(Self {
