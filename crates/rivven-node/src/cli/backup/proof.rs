@@ -19,7 +19,7 @@ pub(crate) struct ProofArgs {
     /// authority of your own certificate.
     #[arg(long)]
     unsigned: bool,
-    /// Accept the backup whoever has written it. Only for a backup of a cluster whose ca.pem is lost.
+    /// Accept a backup from any signer. Only for a backup of a cluster whose ca.pem is lost.
     #[arg(long, conflicts_with_all = ["ca", "unsigned"])]
     any_signer: bool,
 }
