@@ -3,5 +3,38 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
-#[doc(inline)]
-pub use rivven_raft_store_impl::*;
+mod codec;
+mod disk_reserve;
+mod disk_usage;
+mod error;
+mod log;
+mod log_cache;
+mod mem;
+mod membership;
+mod node_dir;
+mod plain;
+mod record;
+mod simulated;
+mod snapshot;
+mod version;
+
+pub use codec::{CodecError, EntryCodec, FieldReader, put_bytes, put_u64};
+pub use disk_reserve::DiskReserve;
+pub use disk_usage::DiskUsage;
+pub use error::StoreError;
+pub use log::{
+    LogActivity, LogCondition, LogMonitor, LogOptions, LogOwner, LogReport, RedbLogReader, RedbLogStore,
+    WriterMode, inspect, is_refillable, metrics::METRICS, salvage, verify, verify_each, verify_salvage,
+};
+pub use mem::MemLogStore;
+pub use membership::{get_membership, put_membership};
+pub use node_dir::{NodeDir, NodeDirError, PartialDir};
+/// The version of openraft that the store is compiled with.
+pub use openraft;
+pub use plain::{CommandCodec, PlainCodec};
+pub use record::Record;
+pub use simulated::{DiskPace, DiskStats, SimulatedDisk};
+pub use snapshot::{
+    DamagedSnapshot, SNAPSHOT_END_BYTES, SnapshotContent, SnapshotError, SnapshotFile, SnapshotGap,
+    SnapshotReceiver, SnapshotStore, SnapshotTransfer, Trailer, write_snapshot,
+};

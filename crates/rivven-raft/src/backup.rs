@@ -9,7 +9,7 @@ use std::{fmt, io, panic::AssertUnwindSafe, time::Duration};
 
 use bytes::Bytes;
 use rivven_raft_proto::{ReadError, Refounding, StateMachine, system::System};
-use rivven_raft_store_impl::SnapshotTransfer;
+use rivven_raft_store::SnapshotTransfer;
 use rivven_transport_rpc::TaskGroup;
 use tokio::sync::OwnedSemaphorePermit;
 

@@ -9,7 +9,7 @@ use rivven_raft_proto::{
     RIVVEN_FEATURE, RaftConfig, StartError, StateMachine,
     system::{Features, membership::Replace},
 };
-use rivven_raft_store_impl::{NodeDir, SimulatedDisk, WriterMode};
+use rivven_raft_store::{NodeDir, SimulatedDisk, WriterMode};
 use rivven_transport_rpc::{Router, TaskGroup, Transport};
 
 use self::start::Settings;
@@ -142,7 +142,7 @@ impl<S: StateMachine> RaftBuilder<S> {
 
     /// Memory for the newest entries of the log, in encoded bytes. Default 8 MiB.
     ///
-    /// The journal of the log has the same size, [within limits](rivven_raft_store_impl::LogOptions::tail_bytes). If it is
+    /// The journal of the log has the same size, [within limits](rivven_raft_store::LogOptions::tail_bytes). If it is
     /// more than twice the [growth between two snapshots](Self::max_log_growth), entries are written to the disk once
     /// instead of twice.
     #[must_use]

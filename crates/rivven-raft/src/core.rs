@@ -41,7 +41,7 @@ use openraft::{
     errors::{Fatal, RaftError},
     type_config::alias::WatchReceiverOf,
 };
-use rivven_raft_store_impl::LogMonitor;
+use rivven_raft_store::LogMonitor;
 use rivven_transport_rpc::TaskGroup;
 use tokio::sync::{Semaphore, oneshot};
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use rivven_raft_proto::StartError;
-use rivven_raft_store_impl::NodeDir;
+use rivven_raft_store::NodeDir;
 use rivven_transport_rpc::{LocalIdentity, MemoryNetwork, MemoryNetworkError, Router, Transport};
 use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr, internal::lock};
 use tokio::runtime;

@@ -95,7 +95,7 @@ pub mod features {
 /// The data directory of a node, its space, and a simulated disk.
 pub mod storage {
     pub use crate::snapshots::rate::MIN_SNAPSHOT_RATE;
-    pub use rivven_raft_store_impl::{
+    pub use rivven_raft_store::{
         DiskPace, DiskReserve, DiskStats, DiskUsage, LogActivity, NodeDir, NodeDirError, PartialDir,
         SimulatedDisk, SnapshotError, StoreError,
     };
@@ -120,7 +120,7 @@ pub mod monitoring {
     pub use crate::node::outcomes::{Outcomes, RequestOutcomes};
     pub use crate::status::{Leadership, NoLeader, RaftWatch, StatusChange, StatusUpdate};
     pub use rivven_raft_proto::{CommandObserver, Digest, ObservedCommand, ObservedResult, OwnChange};
-    pub use rivven_raft_store_impl::METRICS as LOG_METRICS;
+    pub use rivven_raft_store::METRICS as LOG_METRICS;
 }
 
 /// The network and the tasks on which a node runs.

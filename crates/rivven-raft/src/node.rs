@@ -36,7 +36,7 @@ use rivven_raft_proto::{
     CommandObserver, InitializeError, StartError, StateMachine, TransferError, config::Timing, error::Down,
     limits::ProposalLimits, system::Levels,
 };
-use rivven_raft_store_impl::{LogActivity, NodeDir};
+use rivven_raft_store::{LogActivity, NodeDir};
 use rivven_transport_rpc::{CallCtx, PeerStatus, Rejection, Supervisor, Transport};
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 use tokio::sync::{Semaphore, watch};

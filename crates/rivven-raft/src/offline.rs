@@ -25,7 +25,7 @@ use openraft::{
     storage::{RaftLogStorage, RaftLogStorageExt},
 };
 use rivven_raft_proto::{Refounding, system::SystemCommand};
-use rivven_raft_store_impl::{NodeDirError, SnapshotError, StoreError};
+use rivven_raft_store::{NodeDirError, SnapshotError, StoreError};
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 
 use crate::types::{

@@ -13,7 +13,7 @@ use std::{
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_disk::{File, PacedWriter};
-use rivven_raft_store_impl::{SnapshotFile, write_snapshot};
+use rivven_raft_store::{SnapshotFile, write_snapshot};
 use rivven_types::ClusterId;
 use tokio::sync::OwnedSemaphorePermit;
 

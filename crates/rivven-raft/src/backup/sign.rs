@@ -3,7 +3,7 @@
 use std::io;
 
 use rivven_crypto::Sha256;
-use rivven_raft_store_impl::{SNAPSHOT_END_BYTES, Trailer};
+use rivven_raft_store::{SNAPSHOT_END_BYTES, Trailer};
 use rivven_transport_pki::identity::NodeIdentity;
 use rivven_types::internal::encoding;
 

@@ -13,7 +13,7 @@ use rivven_raft_proto::{
     config::{Timing, voters},
     system::membership::{Policy, Replace},
 };
-use rivven_raft_store_impl::{LogOptions, MemLogStore, NodeDir, SimulatedDisk};
+use rivven_raft_store::{LogOptions, MemLogStore, NodeDir, SimulatedDisk};
 use rivven_transport_rpc::{LocalIdentity, Router, TaskGroup, Transport};
 use rivven_types::NodeId;
 use tokio::sync::watch;

@@ -14,7 +14,7 @@ use openraft::{
     storage::RaftLogStorage,
 };
 use rivven_raft_proto::{StartError, config::Timing, system::membership::Policy};
-use rivven_raft_store_impl::{LogMonitor, MemLogStore, SnapshotStore, StoreError};
+use rivven_raft_store::{LogMonitor, MemLogStore, SnapshotStore, StoreError};
 use rivven_transport_rpc::{Transport, internal::TransportParts as _};
 use rivven_types::NodeId;
 use tokio::{sync::watch, time::Instant};

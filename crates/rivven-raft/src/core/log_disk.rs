@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc};
 
-use rivven_raft_store_impl::{
+use rivven_raft_store::{
     LogOptions, NodeDir, RedbLogStore, SimulatedDisk, StoreError, is_refillable, salvage,
 };
 use rivven_transport_rpc::TaskGroup;

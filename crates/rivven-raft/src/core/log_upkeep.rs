@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
-use rivven_raft_store_impl::{LogMonitor, StoreError};
+use rivven_raft_store::{LogMonitor, StoreError};
 use rivven_transport_rpc::{CallCtx, CallError, TaskGroup, Transport};
 use rivven_types::NodeId;
 use tokio::time::sleep;

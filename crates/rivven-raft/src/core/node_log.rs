@@ -7,7 +7,7 @@ use openraft::{
     OptionalSend, RaftLogReader,
     storage::{IOFlushed, LogState, RaftLogStorage},
 };
-use rivven_raft_store_impl::{MemLogStore, RedbLogReader, RedbLogStore};
+use rivven_raft_store::{MemLogStore, RedbLogReader, RedbLogStore};
 
 use crate::{
     core::{version, write_metrics::WriteMetrics},

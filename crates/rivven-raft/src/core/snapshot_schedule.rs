@@ -74,7 +74,7 @@ mod tests {
     use futures_util::FutureExt;
     use rivven_disk::{SimulatedFiles, SimulatedVolume};
     use rivven_raft_proto::RaftConfig;
-    use rivven_raft_store_impl::{NodeDir, SimulatedDisk};
+    use rivven_raft_store::{NodeDir, SimulatedDisk};
     use rivven_types::ClusterId;
     use tempfile::TempDir;
 

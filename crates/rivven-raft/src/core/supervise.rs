@@ -8,7 +8,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
 use rivven_raft_proto::{StartError, error::Down};
-use rivven_raft_store_impl::{LogMonitor, StoreError};
+use rivven_raft_store::{LogMonitor, StoreError};
 use tokio::time::sleep;
 
 use crate::{

@@ -8,7 +8,7 @@ use openraft::{
     raft::{AppendEntriesRequest, VoteRequest},
 };
 use rivven_raft_proto::{RaftConfig, config::voters, system::System};
-use rivven_raft_store_impl::{NodeDir, SimulatedDisk};
+use rivven_raft_store::{NodeDir, SimulatedDisk};
 use rivven_transport_rpc::{LinkProfile, Router, Transport};
 use rivven_types::{ClusterId, NodeId};
 use tempfile::TempDir;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use rivven_raft_store_impl::{
+use rivven_raft_store::{
     EntryCodec as _, LogCondition, LogReport, NodeDir, SnapshotStore, is_refillable, verify_each,
     verify_salvage,
 };

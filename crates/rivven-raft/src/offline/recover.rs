@@ -2,7 +2,7 @@
 
 use openraft::{EntryPayload, entry::RaftEntry, storage::RaftLogStorage};
 use rivven_raft_proto::{Refounding, RefoundingCause};
-use rivven_raft_store_impl::{
+use rivven_raft_store::{
     LogCondition, LogOptions, LogReport, NodeDir, RedbLogStore, SnapshotError, SnapshotStore, WriterMode,
     salvage,
 };

@@ -12,7 +12,7 @@ use rivven_raft_proto::{
     Digest, Refounding,
     system::{Features, System},
 };
-use rivven_raft_store_impl::{SnapshotError, SnapshotFile};
+use rivven_raft_store::{SnapshotError, SnapshotFile};
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 use serde::{Deserialize, Serialize};
 

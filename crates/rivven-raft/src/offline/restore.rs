@@ -11,7 +11,7 @@ use rivven_raft_proto::{
     Refounding, RefoundingCause, StateMachine,
     system::{Features, Levels, System},
 };
-use rivven_raft_store_impl::{LogOptions, NodeDir, RedbLogStore, SnapshotError, WriterMode};
+use rivven_raft_store::{LogOptions, NodeDir, RedbLogStore, SnapshotError, WriterMode};
 use rivven_types::PeerAddr;
 
 use super::{

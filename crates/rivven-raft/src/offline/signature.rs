@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use rivven_crypto::{Provider, Sha256};
-use rivven_raft_store_impl::{SnapshotFile, Trailer};
+use rivven_raft_store::{SnapshotFile, Trailer};
 use rivven_transport_pki::identity::{MemberSignature, SignatureError, SignerAuthority};
 use rivven_types::internal::encoding;
 

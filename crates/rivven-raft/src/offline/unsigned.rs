@@ -3,7 +3,7 @@
 
 use std::{convert::Infallible, path::Path};
 
-use rivven_raft_store_impl::{SnapshotFile, Trailer};
+use rivven_raft_store::{SnapshotFile, Trailer};
 
 use super::{BackupSignature, OfflineError};
 use crate::types::TypeConfig;

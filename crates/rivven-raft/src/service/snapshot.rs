@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use rivven_raft_store_impl::SnapshotTransfer;
+use rivven_raft_store::SnapshotTransfer;
 use rivven_transport_rpc::{Caller, Offered, Rejection, Router, TaskGroup};
 
 use crate::{

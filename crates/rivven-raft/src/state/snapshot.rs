@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use rivven_raft_store_impl::{SnapshotFile, SnapshotReceiver, SnapshotStore, SnapshotTransfer};
+use rivven_raft_store::{SnapshotFile, SnapshotReceiver, SnapshotStore, SnapshotTransfer};
 use rivven_types::internal::lock;
 
 use crate::types::{SnapshotMeta, TypeConfig, codec::LogCodec};

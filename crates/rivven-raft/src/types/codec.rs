@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use openraft::EntryPayload;
 use rivven_raft_proto::command::LogCommand;
-use rivven_raft_store_impl::{CodecError, EntryCodec, FieldReader, get_membership, put_membership, put_u64};
+use rivven_raft_store::{CodecError, EntryCodec, FieldReader, get_membership, put_membership, put_u64};
 use rivven_types::{InstanceId, PeerAddr};
 
 use crate::types::{LogEntry, LogId, Member, StoredMembership, TypeConfig, Vote, log_id, term_of, vote};

@@ -20,7 +20,7 @@ use rivven_raft::{
     PartialDir, REFOUNDING_GAP, RaftConfig, RaftNode, RefoundingCause, WatchFrom, restore_backup,
     verify_backup, verify_backup_from,
 };
-use rivven_raft_store_impl::{SNAPSHOT_END_BYTES, Trailer};
+use rivven_raft_store::{SNAPSHOT_END_BYTES, Trailer};
 use rivven_transport::{
     Provider,
     identity::{Authorities, CertificateAuthority, NodeIdentity},

@@ -121,7 +121,7 @@ const ALPHA: &[Row] = &[
 
 #[rustfmt::skip]
 const TESTS_ON_ALPHA: &[Row] = &[
-    ("alpha-test-raft", "xtask alpha test -p rivven-raft -p rivven-raft-store-impl --lib --test *"),
+    ("alpha-test-raft", "xtask alpha test -p rivven-raft -p rivven-raft-store --lib --test *"),
     ("alpha-hello", "xtask alpha run -p rivven-cluster --example hello"),
 ];
 

@@ -12,7 +12,7 @@ use rivven_raft_proto::{
         membership::{JoinRequest, MemberCommand, MemberRole},
     },
 };
-use rivven_raft_store_impl::EntryCodec;
+use rivven_raft_store::EntryCodec;
 use rivven_types::{ClusterId, InstanceId};
 
 use super::{altered::altered, *};

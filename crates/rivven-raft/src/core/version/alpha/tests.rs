@@ -7,7 +7,7 @@ use openraft::{
 };
 use openraft_rt::AsyncRuntime as _;
 use rivven_raft_proto::config::voters;
-use rivven_raft_store_impl::MemLogStore;
+use rivven_raft_store::MemLogStore;
 use rivven_transport_rpc::Router;
 
 use super::*;

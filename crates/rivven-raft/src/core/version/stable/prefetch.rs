@@ -61,7 +61,7 @@ impl<R: RaftLogReader<TypeConfig>> ApplyReader<R> {
 mod tests {
     use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
     use rivven_raft_proto::command::LogCommand;
-    use rivven_raft_store_impl::MemLogStore;
+    use rivven_raft_store::MemLogStore;
 
     use super::*;
     use crate::{core::node_log::NodeLogReader, types::log_id};
