@@ -1,23 +1,37 @@
-//! Cryptography of the workspace: TLS provider, QUIC integration, keys and authenticated encryption.
+//! Cryptography of the workspace: hashes and authenticated encryption, and with the feature `tls` also the TLS
+//! provider, its QUIC integration and keys.
 //!
-//! Only this crate and `rivven-crypto-primitives` use a cryptographic library directly. No other crate enables
-//! cryptographic features of quinn, rustls or rcgen. This crate opens no sockets or files.
+//! Only this crate uses a cryptographic library directly. No other crate enables cryptographic features of quinn, rustls
+//! or rcgen. This crate opens no sockets or files.
 
+mod aead;
+#[cfg(feature = "tls")]
 mod cipher;
+mod digest;
+#[cfg(feature = "tls")]
 mod pem;
+#[cfg(feature = "tls")]
 mod private_key;
+#[cfg(feature = "tls")]
 mod provider;
+#[cfg(feature = "tls")]
 mod quic;
+mod random;
+#[cfg(feature = "tls")]
 mod signing;
-#[cfg(test)]
+#[cfg(all(test, feature = "tls"))]
 mod testing;
+#[cfg(feature = "tls")]
 mod tls;
 
-pub use pem::{boundaries_on_lines, certificate_pem};
-pub use private_key::{KeyFormatError, PrivateKey, PrivateKeyError};
-pub use provider::{NotForQuic, Provider, ProviderError};
-pub use quic::Negotiated;
-pub use rivven_crypto_primitives::{
-    AeadKey, EntropyError, NotAuthentic, Sha256, TooLong, TooMuchOutput, hkdf_sha256, random_bytes, sha256,
+pub use aead::{AeadKey, NotAuthentic, TooLong};
+pub use digest::{Sha256, TooMuchOutput, hkdf_sha256, sha256};
+pub use random::{EntropyError, random_bytes};
+#[cfg(feature = "tls")]
+pub use {
+    pem::{boundaries_on_lines, certificate_pem},
+    private_key::{KeyFormatError, PrivateKey, PrivateKeyError},
+    provider::{NotForQuic, Provider, ProviderError},
+    quic::Negotiated,
+    signing::{KeyKind, SigningKey},
 };
-pub use signing::{KeyKind, SigningKey};

@@ -8,7 +8,7 @@ use std::{
     vec::Vec,
 };
 
-use rivven_crypto_primitives::random_bytes;
+use rivven_crypto::random_bytes;
 use rivven_transport_rpc::{LocalIdentity, MemorySocket, Router, TaskGroup, Transport};
 use rivven_transport_seal::datagram::GossipKeys;
 use rivven_types::{BootEpoch, ClusterId, InstanceId, PeerAddr};

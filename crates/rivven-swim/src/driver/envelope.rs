@@ -2,7 +2,7 @@
 
 use std::{boxed::Box, vec::Vec};
 
-use rivven_crypto_primitives::EntropyError;
+use rivven_crypto::EntropyError;
 use rivven_transport_rpc::LocalIdentity;
 use rivven_transport_seal::datagram::{
     DatagramOpener, DatagramSealer, GossipKeys, OpenError, SEAL_OVERHEAD, SealError,

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use rivven_crypto_primitives::EntropyError;
+use rivven_crypto::EntropyError;
 use rivven_transport_seal::datagram::GossipKeyError;
 use rivven_types::PeerAddr;
 

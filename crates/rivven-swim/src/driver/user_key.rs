@@ -8,7 +8,7 @@ use std::{
     sync::OnceLock,
 };
 
-use rivven_crypto_primitives::random_bytes;
+use rivven_crypto::random_bytes;
 use rivven_transport_seal::datagram::{GossipKey, GossipKeyError};
 
 use super::StartError;

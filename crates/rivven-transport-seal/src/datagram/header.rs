@@ -1,6 +1,6 @@
 //! Unencrypted header of a datagram, and the derivation of its key.
 
-use rivven_crypto_primitives::{AeadKey, hkdf_sha256};
+use rivven_crypto::{AeadKey, hkdf_sha256};
 use rivven_transport_rpc::PeerIdentity;
 use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId};
 use zeroize::Zeroizing;

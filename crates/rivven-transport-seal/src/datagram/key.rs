@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_crypto_primitives::{EntropyError, random_bytes};
+use rivven_crypto::{EntropyError, random_bytes};
 use rivven_types::internal::ShellCommand;
 use zeroize::Zeroizing;
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use rivven_crypto_primitives::AeadKey;
+use rivven_crypto::AeadKey;
 use rivven_transport_rpc::{PeerIdentity, internal::OpenMetrics};
 use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId};
 

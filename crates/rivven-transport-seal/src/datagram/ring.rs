@@ -17,7 +17,7 @@ mod text;
 
 use std::fmt;
 
-use rivven_crypto_primitives::hkdf_sha256;
+use rivven_crypto::hkdf_sha256;
 use serde::{Deserialize, Serialize};
 
 use super::GossipKey;

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use rivven_crypto_primitives::{AeadKey, EntropyError, random_bytes};
+use rivven_crypto::{AeadKey, EntropyError, random_bytes};
 use rivven_transport_rpc::{LocalIdentity, PeerIdentity, internal::SealMetrics};
 use rivven_types::ClusterId;
 

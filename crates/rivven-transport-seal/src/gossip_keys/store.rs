@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_crypto_primitives::Sha256;
+use rivven_crypto::Sha256;
 use rivven_types::internal::ShellCommand;
 use zeroize::Zeroizing;
 

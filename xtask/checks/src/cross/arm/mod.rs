@@ -30,7 +30,7 @@ const DEBIAN: [&str; 7] = [
 ];
 
 /// Packages of both builds, so that they share their dependencies.
-const PACKAGES: [&str; 3] = ["rivven-node", "rivven-crypto", "rivven-crypto-primitives"];
+const PACKAGES: [&str; 2] = ["rivven-node", "rivven-crypto"];
 
 /// Runs the tests of the cryptography on Arm, then a cluster of Arm and x86-64 nodes.
 pub(crate) fn main(root: &Path) -> Result<()> {
