@@ -30,7 +30,7 @@ use rivven_cluster::{
 };
 use rivven_log::{Log, LogOptions, SegmentStore};
 use rivven_raft::{ApplyCtx, RaftConfig, RaftNode, StateMachine};
-use rivven_raft_proto::{
+use rivven_raft_client::{
     command::NAMESPACE_APPLICATION,
     wire::{ProposeMany, ProposeResponse, WireProposal},
 };

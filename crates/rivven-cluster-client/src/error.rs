@@ -2,7 +2,7 @@
 
 use rivven_kv::{KvReadError, Refusal};
 use rivven_partition::PartitionError;
-use rivven_raft_proto::{ProposeError, limits::ProposalLimits};
+use rivven_raft_client::{ProposeError, limits::ProposalLimits};
 use rivven_transport::Outcome;
 
 /// Failure of a write. [`WriteError::outcome`] tells whether it may have taken effect.
@@ -141,7 +141,7 @@ pub enum ReadError {
     },
     /// The read could not be confirmed in time.
     #[error(transparent)]
-    Raft(rivven_raft_proto::ReadError),
+    Raft(rivven_raft_client::ReadError),
     /// The requested revision is compacted, or lies in the future.
     #[error(transparent)]
     Revision(KvReadError),
@@ -166,10 +166,10 @@ impl ReadError {
     }
 }
 
-impl From<rivven_raft_proto::ReadError> for ReadError {
-    fn from(error: rivven_raft_proto::ReadError) -> Self {
+impl From<rivven_raft_client::ReadError> for ReadError {
+    fn from(error: rivven_raft_client::ReadError) -> Self {
         match error {
-            rivven_raft_proto::ReadError::Revision(error) => Self::Revision(error),
+            rivven_raft_client::ReadError::Revision(error) => Self::Revision(error),
             error => Self::Raft(error),
         }
     }

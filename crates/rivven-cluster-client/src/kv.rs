@@ -31,7 +31,7 @@ use rivven_cluster_state::{
 };
 use rivven_kv::{KeyRange, KvCommand, KvEntry, KvLease, KvOpResult, KvResponse, KvTxn, LeaseId, Lifetime};
 use rivven_raft_client::{Client, ProposalId, ProposeOptions};
-use rivven_raft_proto::{Consistency, Read, SessionId, WatchFrom};
+use rivven_raft_client::{Consistency, Read, SessionId, WatchFrom};
 
 use self::backend::{Backend, ReadOptions, local::Local, remote::Remote};
 use crate::{ReadError, WriteError};

@@ -33,6 +33,6 @@ pub use rivven_kv::{
     KvTxn, LeaseId, Lifetime, MAX_KEY_BYTES, MAX_VALUE_BYTES, Refusal,
 };
 pub use rivven_partition::{LeaderEpoch, TopicId};
-pub use rivven_raft_proto::{Consistency, KvUpdate, KvWatchError, Read, SessionId, WatchFrom};
+pub use rivven_raft_client::{Consistency, KvUpdate, KvWatchError, Read, SessionId, WatchFrom};
 pub use rivven_transport::{CallCtx, CallError, Method, Outcome, Rejection, identity, methods};
 pub use rivven_types::{NodeId, PeerAddr};

@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use rivven_partition::TopicId;
-use rivven_raft_proto::Consistency;
+use rivven_raft_client::Consistency;
 use rivven_transport::{CallCtx, CallError, Lifecycle, Method, TaskGroup, Transport};
 use rivven_transport_rpc::internal::TransportParts as _;
 use rivven_types::NodeId;

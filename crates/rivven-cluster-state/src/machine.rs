@@ -20,7 +20,7 @@ use rivven_kv::{
     internal::check_txn_entries,
 };
 use rivven_partition::{PartitionCommand, PartitionResponse, PartitionState, Quotas, ReplicaCommand};
-use rivven_raft_proto::{ApplyCtx, ClientLimits, RIVVEN_FEATURE, StateMachine};
+use rivven_raft_client::{ApplyCtx, ClientLimits, RIVVEN_FEATURE, StateMachine};
 use rivven_transport::{
     identity::{DELETED_RECORDS, KeyGrants, Role},
     join::{TokenBook, TokenRefusal},

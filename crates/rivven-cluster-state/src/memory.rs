@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_kv::{KeyRange, KvCommand, KvResponse, KvStore, KvUse, Refusal};
 use rivven_partition::PartitionMap;
-use rivven_raft_proto::MAX_COMMAND_BYTES;
+use rivven_raft_client::MAX_COMMAND_BYTES;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, fmt, marker::PhantomData, pin::pin, sync::Arc, 
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use rivven_raft_proto::{
+use crate::{
     Consistency, ProposeError, Read, ReadError, StateMachine,
     error::not_leader,
     limits::ProposalLimits,

@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_raft_proto::{
+use crate::{
     ProposeError, SESSION_WINDOW, SessionId, StateMachine,
     system::{SystemCommand, SystemResponse},
 };
@@ -232,8 +232,8 @@ impl<S: StateMachine> Session<S> {
 
 impl<S: StateMachine> Client<S> {
     /// Opens a session that expires when it was not used for `ttl` of log time. `ttl` must be from
-    /// [`MIN_SESSION_TTL_MS`](rivven_raft_proto::MIN_SESSION_TTL_MS) to
-    /// [`MAX_SESSION_TTL_MS`](rivven_raft_proto::MAX_SESSION_TTL_MS).
+    /// [`MIN_SESSION_TTL_MS`](crate::MIN_SESSION_TTL_MS) to
+    /// [`MAX_SESSION_TTL_MS`](crate::MAX_SESSION_TTL_MS).
     ///
     /// # Errors
     /// Like [`Self::propose`]. The request is repeated while its outcome is unknown; a session opened by a lost

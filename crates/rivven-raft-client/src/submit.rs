@@ -12,7 +12,7 @@ use futures_util::{
     future::{BoxFuture, Either, select},
 };
 use rivven_kv::Refusal;
-use rivven_raft_proto::{
+use crate::{
     ProposeError, StateMachine,
     command::Sender,
     error::{Down, leader_replaced, not_leader},

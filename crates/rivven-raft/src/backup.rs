@@ -8,7 +8,7 @@ pub(super) mod sign;
 use std::{fmt, io, panic::AssertUnwindSafe, time::Duration};
 
 use bytes::Bytes;
-use rivven_raft_proto::{ReadError, Refounding, StateMachine, system::System};
+use rivven_raft_client::{ReadError, Refounding, StateMachine, system::System};
 use rivven_raft_store::SnapshotTransfer;
 use rivven_transport_rpc::TaskGroup;
 use tokio::sync::OwnedSemaphorePermit;

@@ -5,7 +5,7 @@ mod start;
 use std::{fmt, num::NonZeroU64, sync::Arc, time::Duration};
 
 use rivven_kv::KvStore;
-use rivven_raft_proto::{
+use rivven_raft_client::{
     RIVVEN_FEATURE, RaftConfig, StartError, StateMachine,
     system::{Features, membership::Replace},
 };

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, Weak},
 };
 
-use rivven_raft_proto::StartError;
+use rivven_raft_client::StartError;
 use rivven_raft_store::NodeDir;
 use rivven_transport_rpc::{LocalIdentity, MemoryNetwork, MemoryNetworkError, Router, Transport};
 use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr, internal::lock};

@@ -6,13 +6,13 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use rivven_kv::{KvStore, Refusal};
 use rivven_raft_client::session::Submitter;
-use rivven_raft_proto::{ReadError, StateMachine};
+use rivven_raft_client::{ReadError, StateMachine};
 use rivven_types::NodeId;
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::{RaftNode, node::read_request::Proof};
 
-pub use rivven_raft_proto::system::membership::Records;
+pub use rivven_raft_client::system::membership::Records;
 
 pub use self::attached::{Attach, GroupControl, GroupMembers, MemberEdit, create_log};
 pub use crate::offline::restore::read_backup;

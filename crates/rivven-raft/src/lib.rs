@@ -33,7 +33,7 @@ mod wire;
 pub use builder::RaftBuilder;
 pub use node::RaftNode;
 pub use rivven_raft_client::{Client, ConnectError};
-pub use rivven_raft_proto::{
+pub use rivven_raft_client::{
     ApplyCtx, Consistency, InitializeError, MAX_COMMAND_BYTES, ProposeError, RaftConfig, Read, ReadError,
     StartError, StateMachine,
 };
@@ -58,14 +58,14 @@ pub mod keys {
         Refusal,
     };
     pub use rivven_raft_client::KvClientWatch;
-    pub use rivven_raft_proto::{KvUpdate, KvWatchError, WatchFrom};
+    pub use rivven_raft_client::{KvUpdate, KvWatchError, WatchFrom};
 }
 
 /// Sessions, by which a repeated proposal is applied once, and the limits of clients.
 pub mod sessions {
     pub use crate::core::tick::TICK_INTERVAL;
     pub use rivven_raft_client::{ProposalId, ProposeOptions, Session};
-    pub use rivven_raft_proto::{
+    pub use rivven_raft_client::{
         CLIENT_SESSIONS, ClientLimits, MAX_KEPT_REPLY_BYTES, MAX_SESSION_REPLY_BYTES, MAX_SESSION_TTL_MS,
         MAX_SESSIONS, MIN_SESSION_TTL_MS, RESERVED_SESSIONS, SESSION_WINDOW, SessionId,
     };
@@ -75,7 +75,7 @@ pub mod sessions {
 /// Joining, changes of the members, and transfers of the leadership.
 pub mod membership {
     pub use crate::node::membership::{JoinAs, MemberChanged, ask_to_join};
-    pub use rivven_raft_proto::{
+    pub use rivven_raft_client::{
         MemberError, MemberOptions, TransferError,
         system::membership::{
             DEFAULT_PRIORITY, JoinRequest, MAX_MEMBERS, MAX_MEMBERSHIP_EVENTS, MAX_PRIORITY, MemberChange,
@@ -89,7 +89,7 @@ pub mod membership {
 /// Feature levels, by which a group is upgraded node by node.
 pub mod features {
     pub use crate::node::features::{FeatureLevels, FeatureView};
-    pub use rivven_raft_proto::{FinalizeError, MAX_FEATURES, RIVVEN_FEATURE, RIVVEN_LEVEL};
+    pub use rivven_raft_client::{FinalizeError, MAX_FEATURES, RIVVEN_FEATURE, RIVVEN_LEVEL};
 }
 
 /// The data directory of a node, its space, and a simulated disk.
@@ -111,7 +111,7 @@ pub mod recovery {
     };
     #[cfg(feature = "signed-backups")]
     pub use crate::offline::{restore_backup_from, verify_backup_from};
-    pub use rivven_raft_proto::{MAX_REFOUNDINGS, REFOUNDING_GAP, Refounding, RefoundingCause};
+    pub use rivven_raft_client::{MAX_REFOUNDINGS, REFOUNDING_GAP, Refounding, RefoundingCause};
 }
 
 /// Watches of [`RaftStatus`], metrics, digests of replicas, and observers of applied commands.
@@ -119,7 +119,7 @@ pub mod monitoring {
     pub use crate::metrics::METRICS;
     pub use crate::node::outcomes::{Outcomes, RequestOutcomes};
     pub use crate::status::{Leadership, NoLeader, RaftWatch, StatusChange, StatusUpdate};
-    pub use rivven_raft_proto::{CommandObserver, Digest, ObservedCommand, ObservedResult, OwnChange};
+    pub use rivven_raft_client::{CommandObserver, Digest, ObservedCommand, ObservedResult, OwnChange};
     pub use rivven_raft_store::METRICS as LOG_METRICS;
 }
 

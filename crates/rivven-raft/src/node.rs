@@ -32,7 +32,7 @@ use std::{
 use futures_util::{FutureExt, future::BoxFuture};
 use openraft::{async_runtime::watch::WatchReceiver, errors::RaftError};
 use rivven_raft_client::submit::BatchForwarder;
-use rivven_raft_proto::{
+use rivven_raft_client::{
     CommandObserver, InitializeError, StartError, StateMachine, TransferError, config::Timing, error::Down,
     limits::ProposalLimits, system::Levels,
 };

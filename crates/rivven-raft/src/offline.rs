@@ -24,7 +24,7 @@ use openraft::{
     EntryPayload,
     storage::{RaftLogStorage, RaftLogStorageExt},
 };
-use rivven_raft_proto::{Refounding, system::SystemCommand};
+use rivven_raft_client::{Refounding, system::SystemCommand};
 use rivven_raft_store::{NodeDirError, SnapshotError, StoreError};
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 

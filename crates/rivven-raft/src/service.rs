@@ -23,7 +23,7 @@ use openraft::{
     async_runtime::watch::WatchReceiver,
     raft::{AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest, VoteRequest},
 };
-use rivven_raft_proto::{
+use rivven_raft_client::{
     MemberError,
     system::membership::MemberRefusal,
     watch::wire::PollWatches,

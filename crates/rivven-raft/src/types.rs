@@ -4,7 +4,7 @@ pub(super) mod codec;
 
 use bytes::Bytes;
 use openraft::{base::BoxStream, errors::Fatal, impls::leader_id_std, raft::WriteResult, vote::RaftVote};
-use rivven_raft_proto::command::LogCommand;
+use rivven_raft_client::command::LogCommand;
 use rivven_types::{InstanceId, NodeId, PeerAddr};
 
 use crate::runtime::NodeRuntime;

@@ -15,7 +15,7 @@ use openraft::{
     EntryPayload,
     raft::{AppendEntriesRequest, VoteRequest, VoteResponse},
 };
-use rivven_raft_proto::{Digest, command::LogCommand, wire::MAX_SMALL_BYTES};
+use rivven_raft_client::{Digest, command::LogCommand, wire::MAX_SMALL_BYTES};
 use rivven_transport_rpc::{Transfer, methods};
 use rivven_types::{InstanceId, NodeId, PeerAddr};
 use serde::{Deserialize, Serialize};

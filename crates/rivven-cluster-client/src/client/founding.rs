@@ -14,7 +14,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use rivven_raft_proto::error::OTHER_FOUNDING;
+use rivven_raft_client::error::OTHER_FOUNDING;
 use rivven_transport::{
     CallCtx, CallError, Method as _, PeerIdentity, PeerStatus, PeerVerdict, Rejection, Router, Transport,
     admission::{Cost, Declaration},

@@ -12,7 +12,7 @@ use rivven_kv::{
     internal::{Predecessor, PredecessorQuery},
 };
 use rivven_raft_client::{ProposeOptions, session::Submitter};
-use rivven_raft_proto::{Consistency, Read, WatchFrom};
+use rivven_raft_client::{Consistency, Read, WatchFrom};
 
 use super::{listing::KvListing, watch::Updates};
 use crate::{ReadError, WriteError};

@@ -14,7 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use rivven_kv::{KeyRange, KvCompare, KvEntry, KvOp, KvOpResult, KvTxn, LeaseId, Lifetime};
-use rivven_raft_proto::{Consistency, KvUpdate, WatchFrom};
+use rivven_raft_client::{Consistency, KvUpdate, WatchFrom};
 use rivven_transport::{Outcome, TaskGroup, random_bytes};
 use tokio::{
     sync::oneshot,

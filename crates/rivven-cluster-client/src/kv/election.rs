@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use rivven_kv::KvEntry;
-use rivven_raft_proto::{KvUpdate, KvWatchError, WatchFrom};
+use rivven_raft_client::{KvUpdate, KvWatchError, WatchFrom};
 
 use super::{
     Kv, KvWatch,

@@ -9,7 +9,7 @@ use rivven_cluster_state::{
 };
 use rivven_kv::{KeyRange, KvStore};
 use rivven_raft_client::{ProposeOptions, session::Submitter};
-use rivven_raft_proto::{Consistency, WatchFrom};
+use rivven_raft_client::{Consistency, WatchFrom};
 
 use super::watch::Updates;
 use crate::{ReadError, WriteError};

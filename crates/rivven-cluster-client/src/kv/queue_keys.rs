@@ -6,7 +6,7 @@ use rivven_kv::{
     KeyRange, KvEntry,
     internal::{Predecessor, PredecessorQuery},
 };
-use rivven_raft_proto::Consistency;
+use rivven_raft_client::Consistency;
 
 use super::{
     Kv,

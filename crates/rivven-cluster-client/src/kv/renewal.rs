@@ -88,7 +88,7 @@ mod tests {
     };
     use rivven_kv::{KeyRange, KvStore, Refusal};
     use rivven_raft_client::ProposeOptions;
-    use rivven_raft_proto::{Consistency, WatchFrom};
+    use rivven_raft_client::{Consistency, WatchFrom};
 
     use super::*;
     use crate::{

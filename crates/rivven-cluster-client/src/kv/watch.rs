@@ -5,7 +5,7 @@ use std::fmt;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster_state::machine::ClusterState;
 use rivven_raft_client::KvClientWatch;
-use rivven_raft_proto::{KvUpdate, KvWatchError};
+use rivven_raft_client::{KvUpdate, KvWatchError};
 
 /// Watch on keys of the map. From [`Kv::watch`](crate::Kv::watch).
 ///

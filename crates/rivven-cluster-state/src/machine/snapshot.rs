@@ -7,7 +7,7 @@ use std::{
 
 use rivven_kv::KvStore;
 use rivven_partition::PartitionState;
-use rivven_raft_proto::StateMachine;
+use rivven_raft_client::StateMachine;
 use rivven_transport::join::TokenBook;
 use rivven_types::internal::encoding;
 use serde::{Serialize, de::DeserializeOwned};

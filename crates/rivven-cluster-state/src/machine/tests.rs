@@ -1,7 +1,7 @@
 //! One log entry changes several modules atomically.
 
 use rivven_partition::{NodeAddrs, Registration};
-use rivven_raft_proto::REFOUNDING_GAP;
+use rivven_raft_client::REFOUNDING_GAP;
 use rivven_transport::join::TokenId;
 use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId};
 

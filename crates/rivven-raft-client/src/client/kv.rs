@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use rivven_kv::{KeyRange, KvAnswer, KvEntry, KvLease, KvPage, KvQuery, KvStore, LeaseId, Refusal};
-use rivven_raft_proto::{Consistency, Read, ReadError, StateMachine};
+use crate::{Consistency, Read, ReadError, StateMachine};
 use rivven_types::internal::encoding;
 use serde::{Serialize, de::DeserializeOwned};
 

@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use futures_util::Stream;
 use rivven_kv::{ChangePosition, KeyRange, KvAnswer, KvEvent, KvQuery, KvStore};
-use rivven_raft_proto::{
+use crate::{
     Consistency, KvUpdate, KvWatchError, ReadError, StateMachine, WatchFrom,
     error::OTHER_FOUNDING,
     watch::{SNAPSHOT_KEYS, wire::WatchPoll},

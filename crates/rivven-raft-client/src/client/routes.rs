@@ -21,7 +21,7 @@ mod waits;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_raft_proto::wire::WireMembers;
+use crate::wire::WireMembers;
 use rivven_transport_rpc::{CallError, internal::PauseLimit};
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;

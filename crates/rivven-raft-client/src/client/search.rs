@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_raft_proto::wire::{CheckRelay, Members, Stay};
+use crate::wire::{CheckRelay, Members, Stay};
 use rivven_transport_rpc::{
     CallCtx, CallError, PeerStatus, TaskGroup, Transport, internal::TransportParts as _,
 };

@@ -13,7 +13,7 @@ use std::{
 
 use futures_util::{StreamExt as _, stream::FuturesOrdered};
 use rivven_kv::{ChangePosition, KeyRange, Refusal};
-use rivven_raft_proto::watch::wire::{PollPosition, PollWatches, WatchAnswer, WatchPoll, WatchResults};
+use crate::watch::wire::{PollPosition, PollWatches, WatchAnswer, WatchPoll, WatchResults};
 use rivven_transport_rpc::{CallCtx, CallError, Transport};
 use rivven_types::{NodeId, internal::lock};
 use tokio::{

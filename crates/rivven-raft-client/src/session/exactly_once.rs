@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use rivven_raft_proto::{
+use crate::{
     MAX_SESSION_TTL_MS, MIN_SESSION_TTL_MS, ProposeError, SessionId, StateMachine,
     system::{SystemCommand, SystemResponse},
 };

@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_raft_proto::wire::{HeldReply, ProposeMany, ProposeResponse, RelayProposals, WireProposal};
+use crate::wire::{HeldReply, ProposeMany, ProposeResponse, RelayProposals, WireProposal};
 use rivven_transport_rpc::{CallCtx, CallError, FlowControl, PeerStatus, TaskGroup, TraceContext, Transport};
 use rivven_types::NodeId;
 use tokio::{

@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use bytes::Bytes;
 use rivven_kv::Refusal;
-use rivven_raft_proto::{
+use crate::{
     MAX_COMMAND_BYTES, ProposeError, SessionId, StateMachine,
     command::{self, ClientCommand, Namespace, Sender},
     limits::ProposalLimits,
@@ -21,7 +21,7 @@ pub struct ProposalId {
     /// Id of the open session.
     pub session: SessionId,
     /// Number of the command in the session, starting at 1. Must be within
-    /// [`SESSION_WINDOW`](rivven_raft_proto::SESSION_WINDOW) of the highest number used so far.
+    /// [`SESSION_WINDOW`](crate::SESSION_WINDOW) of the highest number used so far.
     pub seq: u64,
 }
 

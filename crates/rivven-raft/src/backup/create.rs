@@ -3,7 +3,7 @@
 use std::{io, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_raft_proto::{Consistency, ReadError};
+use rivven_raft_client::{Consistency, ReadError};
 use rivven_raft_store::write_snapshot;
 use tokio::{
     sync::OwnedSemaphorePermit,

@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_raft_proto::{
+use rivven_raft_client::{
     InitializeError, RaftConfig, StartError,
     config::{Timing, voters},
     system::membership::{Policy, Replace},

@@ -12,7 +12,7 @@ use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     storage::{EntryResponder, RaftStateMachine},
 };
-use rivven_raft_proto::system::System;
+use rivven_raft_client::system::System;
 use rivven_types::internal::lock;
 use tokio::{sync::watch, time::Instant};
 

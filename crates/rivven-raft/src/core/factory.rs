@@ -13,7 +13,7 @@ use openraft::{
     Config, Raft, RaftLogReader, SnapshotPolicy, async_runtime::watch::WatchReceiver as _,
     storage::RaftLogStorage,
 };
-use rivven_raft_proto::{StartError, config::Timing, system::membership::Policy};
+use rivven_raft_client::{StartError, config::Timing, system::membership::Policy};
 use rivven_raft_store::{LogMonitor, MemLogStore, SnapshotStore, StoreError};
 use rivven_transport_rpc::{Transport, internal::TransportParts as _};
 use rivven_types::NodeId;

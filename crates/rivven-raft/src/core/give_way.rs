@@ -17,7 +17,7 @@ use std::{
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver};
-use rivven_raft_proto::config::Timing;
+use rivven_raft_client::config::Timing;
 use rivven_transport_rpc::{CallCtx, Transport, internal::TransportParts as _};
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep_until};

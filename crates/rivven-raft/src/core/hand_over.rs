@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use openraft::{async_runtime::watch::WatchReceiver, errors::RaftError};
-use rivven_raft_proto::system::membership::Policy;
+use rivven_raft_client::system::membership::Policy;
 use rivven_types::NodeId;
 use tokio::time::{Instant, timeout_at};
 

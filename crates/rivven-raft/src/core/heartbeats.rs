@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use openraft::{ServerState, async_runtime::watch::WatchReceiver as _};
-use rivven_raft_proto::config::Timing;
+use rivven_raft_client::config::Timing;
 use rivven_transport_rpc::internal::Ticks;
 use tokio::time::{Instant, sleep_until};
 

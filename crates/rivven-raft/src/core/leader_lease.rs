@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use rivven_raft_proto::config::Timing;
+use rivven_raft_client::config::Timing;
 use tokio::time::{Instant, timeout_at};
 
 use crate::status::StatusSource;

@@ -29,7 +29,7 @@ use openraft::{
 };
 use openraft_rt::AsyncRuntime;
 use rivven_metrics::Histogram;
-use rivven_raft_proto::config::Timing;
+use rivven_raft_client::config::Timing;
 use rivven_transport_rpc::{
     CallCtx, CallError, LinkEstimate, MAX_CALL_TIME, Method, PeerStatus, TransferCtx, Transport,
 };

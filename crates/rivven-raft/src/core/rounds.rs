@@ -8,7 +8,7 @@ use std::{pin::pin, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{Raft, errors::ClientWriteError};
-use rivven_raft_proto::{command::LogCommand, wire::ProposeResponse};
+use rivven_raft_client::{command::LogCommand, wire::ProposeResponse};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep_until},

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use openraft::storage::RaftLogStorage;
-use rivven_raft_proto::StartError;
+use rivven_raft_client::StartError;
 use rivven_raft_store::{SnapshotError, SnapshotGap, SnapshotReceiver, SnapshotStore, SnapshotTransfer};
 use rivven_transport_rpc::{CallCtx, Method, TaskGroup, Transport, methods};
 use rivven_types::NodeId;

@@ -73,7 +73,7 @@ async fn due(growth: &LogGrowth, failure: Option<Failure>) {
 mod tests {
     use futures_util::FutureExt;
     use rivven_disk::{SimulatedFiles, SimulatedVolume};
-    use rivven_raft_proto::RaftConfig;
+    use rivven_raft_client::RaftConfig;
     use rivven_raft_store::{NodeDir, SimulatedDisk};
     use rivven_types::ClusterId;
     use tempfile::TempDir;

@@ -7,7 +7,7 @@ mod tests;
 use std::{io, sync::Arc, time::Duration};
 
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
-use rivven_raft_proto::{StartError, error::Down};
+use rivven_raft_client::{StartError, error::Down};
 use rivven_raft_store::{LogMonitor, StoreError};
 use tokio::time::sleep;
 

@@ -7,7 +7,7 @@ use openraft::{
     EntryPayload,
     raft::{AppendEntriesRequest, VoteRequest},
 };
-use rivven_raft_proto::{RaftConfig, config::voters, system::System};
+use rivven_raft_client::{RaftConfig, config::voters, system::System};
 use rivven_raft_store::{NodeDir, SimulatedDisk};
 use rivven_transport_rpc::{LinkProfile, Router, Transport};
 use rivven_types::{ClusterId, NodeId};

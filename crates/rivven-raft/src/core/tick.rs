@@ -3,7 +3,7 @@
 use std::{mem, sync::Arc, time::Duration};
 
 use rivven_raft_client::submit::may_retry;
-use rivven_raft_proto::system::SystemCommand;
+use rivven_raft_client::system::SystemCommand;
 use rivven_transport_rpc::internal::Ticks;
 use rivven_types::NodeId;
 use tokio::time::{Instant, timeout, timeout_at};

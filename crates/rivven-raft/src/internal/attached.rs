@@ -14,7 +14,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use openraft::{
     ChangeMembers, ServerState, async_runtime::watch::WatchReceiver as _, storage::RaftLogStorage as _,
 };
-use rivven_raft_proto::StateMachine;
+use rivven_raft_client::StateMachine;
 use rivven_raft_store::{LogOptions, NodeDir, RedbLogStore, WriterMode};
 use rivven_transport_rpc::{Router, Transport, internal::TransportParts as _};
 use rivven_types::{InstanceId, NodeId, PeerAddr};

@@ -9,7 +9,7 @@ mod watch_cost;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use rivven_raft_client::{Client, ProposeOptions, session::Submitter};
-use rivven_raft_proto::{Consistency, ProposeError, RIVVEN_FEATURE, RaftConfig, system::SystemCommand};
+use rivven_raft_client::{Consistency, ProposeError, RIVVEN_FEATURE, RaftConfig, system::SystemCommand};
 use rivven_transport_rpc::{
     LocalIdentity, MemoryNetwork, Outcome, Router,
     identity::{Access, AccessRole, KeyGrant, Principal, Role},

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use rivven_kv::Refusal;
 use rivven_raft_client::submit::Proposal;
-use rivven_raft_proto::{
+use rivven_raft_client::{
     StateMachine,
     command::{ClientCommand, Sender},
     wire::ProposeResponse,

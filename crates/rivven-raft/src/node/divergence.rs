@@ -10,7 +10,7 @@ mod tests;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use rivven_raft_proto::Digest;
+use rivven_raft_client::Digest;
 use rivven_transport_rpc::{CallCtx, Transport};
 use rivven_types::NodeId;
 use tokio::time::sleep;

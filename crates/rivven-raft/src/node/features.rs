@@ -15,7 +15,7 @@ use futures_util::{
     future::{BoxFuture, join_all},
 };
 use rivven_raft_client::submit::Proposer;
-use rivven_raft_proto::{
+use rivven_raft_client::{
     FinalizeError, StateMachine,
     system::{Levels, SystemCommand, SystemResponse},
 };

@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::Stream;
 use rivven_kv::{KeyRange, KvEntry, KvEvent, KvReadError, KvStore};
-use rivven_raft_proto::{KvUpdate, KvWatchError, StateMachine, WatchFrom, watch::SNAPSHOT_KEYS};
+use rivven_raft_client::{KvUpdate, KvWatchError, StateMachine, WatchFrom, watch::SNAPSHOT_KEYS};
 use tokio::time::Instant;
 
 use crate::{
@@ -331,7 +331,7 @@ fn next_part(store: &KvStore, range: &KeyRange, revision: u64) -> Result<Part, K
 
 #[cfg(test)]
 mod tests {
-    use rivven_raft_proto::{ApplyCtx, KvUpdate};
+    use rivven_raft_client::{ApplyCtx, KvUpdate};
 
     use super::*;
     use crate::{KvCommand, KvOp, KvTxn};

@@ -8,7 +8,7 @@ use rivven_raft_client::{
     ProposeOptions,
     submit::{Attempt, Attempting, Proposal, Proposer, SUPERSEDED_GRACE},
 };
-use rivven_raft_proto::{
+use rivven_raft_client::{
     FinalizeError, ProposeError, StateMachine,
     command::{LogCommand, Sender},
     error::leader_replaced,

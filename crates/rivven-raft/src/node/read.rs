@@ -8,7 +8,7 @@ use openraft::{
     errors::{LinearizableReadError, RaftError},
     raft::linearizable_read::LinearizerOption,
 };
-use rivven_raft_proto::{Consistency, Read, ReadError, StateMachine, error::not_leader};
+use rivven_raft_client::{Consistency, Read, ReadError, StateMachine, error::not_leader};
 use rivven_transport_rpc::internal::TransportParts as _;
 use rivven_types::{NodeId, internal::Backoff};
 use tokio::time::{Instant, timeout_at};

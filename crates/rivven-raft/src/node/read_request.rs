@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_raft_client::submit::unless_replaced;
-use rivven_raft_proto::{ReadError, StateMachine, error::not_leader};
+use rivven_raft_client::{ReadError, StateMachine, error::not_leader};
 use rivven_transport_rpc::{CallCtx, CallError, Caller, Rejection, methods};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};

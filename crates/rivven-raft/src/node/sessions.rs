@@ -7,7 +7,7 @@ use rivven_raft_client::{
     session::Submitter,
     submit::{Attempting, Proposal, Proposer},
 };
-use rivven_raft_proto::{
+use rivven_raft_client::{
     Digest, ProposeError, SessionId, StateMachine, command::Sender, limits::ProposalLimits,
 };
 use tokio::time::Instant;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_raft_proto::{TransferError, error::not_leader};
+use rivven_raft_client::{TransferError, error::not_leader};
 use rivven_transport_rpc::{CallCtx, CallError};
 use rivven_types::NodeId;
 use tokio::time::Instant;

@@ -1,7 +1,7 @@
 //! Recovery of a group that has lost its quorum permanently, from the data of one surviving node.
 
 use openraft::{EntryPayload, entry::RaftEntry, storage::RaftLogStorage};
-use rivven_raft_proto::{Refounding, RefoundingCause};
+use rivven_raft_client::{Refounding, RefoundingCause};
 use rivven_raft_store::{
     LogCondition, LogOptions, LogReport, NodeDir, RedbLogStore, SnapshotError, SnapshotStore, WriterMode,
     salvage,

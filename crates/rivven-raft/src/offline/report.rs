@@ -8,7 +8,7 @@ use std::{
     path::Path,
 };
 
-use rivven_raft_proto::{
+use rivven_raft_client::{
     Digest, Refounding,
     system::{Features, System},
 };

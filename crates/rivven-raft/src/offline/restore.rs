@@ -7,7 +7,7 @@ use std::{
 
 use futures_util::{FutureExt, future::BoxFuture};
 use openraft::storage::RaftLogStorage;
-use rivven_raft_proto::{
+use rivven_raft_client::{
     Refounding, RefoundingCause, StateMachine,
     system::{Features, Levels, System},
 };

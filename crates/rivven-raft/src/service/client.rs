@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use rivven_kv::{KvQuery, Refusal};
 use rivven_raft_client::submit::Proposal;
-use rivven_raft_proto::{
+use rivven_raft_client::{
     Consistency, ReadError,
     command::{ClientCommand, Namespace},
     limits::ProposalLimits,

@@ -3,7 +3,7 @@
 use std::{mem, sync::Arc};
 
 use rivven_kv::Refusal;
-use rivven_raft_proto::{
+use rivven_raft_client::{
     CommandObserver, ObservedCommand, ObservedResult,
     command::Namespace,
     system::{Reply, SessionTag, SystemCommand},

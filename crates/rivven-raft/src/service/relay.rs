@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use rivven_raft_client::submit::Proposal;
-use rivven_raft_proto::{Consistency, ReadError, command::ClientCommand, wire::ProposeResponse};
+use rivven_raft_client::{Consistency, ReadError, command::ClientCommand, wire::ProposeResponse};
 use rivven_transport_rpc::{Caller, Outcome, Rejection};
 use rivven_types::NodeId;
 use tokio::time::Instant;

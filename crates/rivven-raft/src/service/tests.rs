@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rivven_raft_proto::{
+use rivven_raft_client::{
     RaftConfig,
     command::{NAMESPACE_APPLICATION, NAMESPACE_SESSION, NAMESPACE_SYSTEM},
     system::{
@@ -31,7 +31,7 @@ pub(crate) async fn node_and_peer() -> (RaftNode<KvStore>, Transport) {
     };
     let builder = RaftNode::builder(config.clone()).fabric(&fabric);
     let node = builder.state_machine(KvStore::new()).start().await.unwrap();
-    let voters = rivven_raft_proto::config::voters(&config).unwrap();
+    let voters = rivven_raft_client::config::voters(&config).unwrap();
     let peer = fabric
         .join((2, "test"), None, Some(&voters), Router::new())
         .unwrap();

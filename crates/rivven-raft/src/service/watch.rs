@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use rivven_kv::{KvAnswer, Refusal};
-use rivven_raft_proto::{
+use rivven_raft_client::{
     machine::not_allowed,
     watch::wire::{PollPosition, WatchAnswer, WatchPoll, WatchResults},
 };

@@ -9,7 +9,7 @@ use openraft::{
     storage::{ApplyResponder, EntryResponder},
 };
 use rivven_kv::internal::Defragmenter;
-use rivven_raft_proto::{
+use rivven_raft_client::{
     ApplyCtx, StateMachine,
     command::{Client, ClientCommand, LogCommand, Namespace},
     system::{Admission, Features, Reply, SessionTag, System, SystemCommand, SystemResponse},

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use rivven_kv::{KvStore, Refusal};
-use rivven_raft_proto::{
+use rivven_raft_client::{
     ApplyCtx, ClientLimits, RIVVEN_FEATURE, RefoundingCause, StateMachine,
     command::ClientCommand,
     machine::not_allowed,

@@ -6,7 +6,7 @@ use std::{
 };
 
 use rivven_metrics::{counter, gauge};
-use rivven_raft_proto::system::membership::{
+use rivven_raft_client::system::membership::{
     MAX_MEMBERSHIP_EVENTS, MemberCommand, MembershipEvent, MembershipEventKind, Recorded as _,
 };
 use rivven_types::{NodeId, internal::lock};

@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 
-use rivven_raft_proto::{ClientLimits, system::System};
+use rivven_raft_client::{ClientLimits, system::System};
 use rivven_types::internal::lock;
 
 /// Numbers as of the last applied batch.

@@ -5,7 +5,7 @@ use std::{
     sync::Mutex,
 };
 
-use rivven_raft_proto::system::membership::Records;
+use rivven_raft_client::system::membership::Records;
 use rivven_transport_rpc::{CallError, Caller, Rejection, identity::Role};
 use rivven_types::{InstanceId, NodeId, internal::lock};
 use tokio::sync::watch;
@@ -179,7 +179,7 @@ impl SenderCheck {
 
 #[cfg(test)]
 mod tests {
-    use rivven_raft_proto::{DEFAULT_PRIORITY, JoinRequest, MemberRole, system::membership::MemberCommand};
+    use rivven_raft_client::{DEFAULT_PRIORITY, JoinRequest, MemberRole, system::membership::MemberCommand};
     use rivven_transport_rpc::PeerIdentity;
     use rivven_types::BootEpoch;
     use tokio::time::Instant;

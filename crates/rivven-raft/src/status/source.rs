@@ -11,7 +11,7 @@ use std::{
 
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver};
 use openraft_rt_tokio::TokioWatchReceiver;
-use rivven_raft_proto::{error::Down, system::membership::MemberRefusal};
+use rivven_raft_client::{error::Down, system::membership::MemberRefusal};
 use rivven_transport_rpc::Claim;
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
@@ -497,7 +497,7 @@ impl StatusSource {
 #[cfg(test)]
 mod tests {
     use openraft::type_config::TypeConfigExt as _;
-    use rivven_raft_proto::error::Down;
+    use rivven_raft_client::error::Down;
 
     use super::*;
     use crate::types::TypeConfig;

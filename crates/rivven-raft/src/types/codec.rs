@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use openraft::EntryPayload;
-use rivven_raft_proto::command::LogCommand;
+use rivven_raft_client::command::LogCommand;
 use rivven_raft_store::{CodecError, EntryCodec, FieldReader, get_membership, put_membership, put_u64};
 use rivven_types::{InstanceId, PeerAddr};
 

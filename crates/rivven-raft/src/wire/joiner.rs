@@ -1,7 +1,7 @@
 //! Feature levels of a node that asks to join. The group refuses it if it lacks a finalised level.
 
 use rivven_kv::Refusal;
-use rivven_raft_proto::{
+use rivven_raft_client::{
     RIVVEN_FEATURE, RIVVEN_LEVEL,
     system::{Features, Levels},
 };

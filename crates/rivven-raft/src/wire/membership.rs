@@ -1,6 +1,6 @@
 //! Messages between nodes about the membership.
 
-use rivven_raft_proto::{JoinRequest, MemberChange, MemberRefusal, MembershipPlan, MembershipView};
+use rivven_raft_client::{JoinRequest, MemberChange, MemberRefusal, MembershipPlan, MembershipView};
 use rivven_transport_rpc::methods;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};

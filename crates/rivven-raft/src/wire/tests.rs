@@ -1,6 +1,6 @@
 //! Tests of the encoding of messages and of the checks on received ones.
 
-use rivven_raft_proto::{
+use rivven_raft_client::{
     Consistency,
     wire::{ProposeResponse, WireQuery, WireQueryResponse, WireWait},
 };

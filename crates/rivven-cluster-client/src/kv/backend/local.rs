@@ -15,7 +15,7 @@ use rivven_kv::{
     internal::{Predecessor, PredecessorQuery},
 };
 use rivven_raft_client::{ProposeOptions, session::Submitter};
-use rivven_raft_proto::{Read, WatchFrom};
+use rivven_raft_client::{Read, WatchFrom};
 use rivven_transport::identity::Principal;
 
 use super::{Backend, ReadOptions, Reading};
@@ -102,7 +102,7 @@ impl Backend for Local {
                     .map(|()| state.kv.lease(lease))
             };
             let found = self.read(options, read).await?.value;
-            Ok(found.map_err(rivven_raft_proto::ReadError::Refused)?)
+            Ok(found.map_err(rivven_raft_client::ReadError::Refused)?)
         })
     }
 

@@ -12,7 +12,7 @@ use rivven_kv::{
     internal::{Predecessor, PredecessorQuery},
 };
 use rivven_raft_client::{Client, ProposeOptions, session::Submitter};
-use rivven_raft_proto::{Read, StateMachine as _, WatchFrom};
+use rivven_raft_client::{Read, StateMachine as _, WatchFrom};
 use rivven_types::internal::encoding;
 
 use super::{Backend, ReadOptions, Reading};
@@ -106,7 +106,7 @@ impl Backend for Remote {
                 Ok(answer) => Ok(encoding::from_bytes(&answer.value).ok()),
                 // A node of an older build (commit 210dbfa) does not know this query, and refuses it. `None` tells the
                 // caller to list the keys instead.
-                Err(rivven_raft_proto::ReadError::Refused(_)) => Ok(None),
+                Err(rivven_raft_client::ReadError::Refused(_)) => Ok(None),
                 Err(error) => Err(error.into()),
             }
         })

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rivven_kv::Refusal;
-use rivven_raft_proto::{
+use crate::{
     error::{CLUSTER_RECOVERED, OTHER_FOUNDING},
     wire::{WireHistory, WireMembers},
 };

@@ -1,6 +1,6 @@
 //! Tests of the choice of nodes and questions.
 
-use rivven_raft_proto::wire::WireHistory;
+use crate::wire::WireHistory;
 
 use super::{waits::SILENCE_TIMEOUT, *};
 

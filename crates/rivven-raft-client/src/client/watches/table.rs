@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_kv::{ChangePosition, KeyRange, KvAnswer, Refusal};
-use rivven_raft_proto::watch::wire::{Wanted, WatchPoll, WatchResults};
+use crate::watch::wire::{Wanted, WatchPoll, WatchResults};
 use tokio::sync::watch;
 
 /// State of a request for changes.

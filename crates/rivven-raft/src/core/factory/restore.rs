@@ -3,7 +3,7 @@
 use std::{io, sync::Arc};
 
 use openraft::storage::RaftLogStorage;
-use rivven_raft_proto::StartError;
+use rivven_raft_client::StartError;
 use rivven_raft_store::SnapshotStore;
 
 use super::{CoreFactory, ended, storage};

@@ -21,7 +21,7 @@ use openraft::{
     raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult, VoteRequest},
     storage::RaftStateMachine,
 };
-use rivven_raft_proto::{command::LogCommand, config::Timing};
+use rivven_raft_client::{command::LogCommand, config::Timing};
 use rivven_transport_rpc::TaskGroup;
 
 pub(crate) use self::{

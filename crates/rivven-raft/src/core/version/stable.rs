@@ -25,7 +25,7 @@ use openraft::{
     storage::RaftStateMachine,
 };
 use openraft_rt_tokio::TokioWatch;
-use rivven_raft_proto::{command::LogCommand, config::Timing};
+use rivven_raft_client::{command::LogCommand, config::Timing};
 use rivven_transport_rpc::TaskGroup;
 use tokio::time::Instant;
 

@@ -1,6 +1,6 @@
 //! Tests of proposals in a session of their own.
 
-use rivven_raft_proto::system::SystemResponse;
+use rivven_raft_client::system::SystemResponse;
 use rivven_transport_rpc::LinkProfile;
 
 use super::*;

@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rivven_raft_client::{Client, ProposeOptions};
-use rivven_raft_proto::{
+use rivven_raft_client::{
     Consistency, KvUpdate, KvWatchError, WatchFrom,
     wire::{CheckRelay, Members, Query, WireMembers, WireQuery, WireQueryResponse, WireWait},
 };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rivven_raft_client::{Client, KvClientWatch};
-use rivven_raft_proto::{Consistency, KvUpdate, KvWatchError, WatchFrom};
+use rivven_raft_client::{Consistency, KvUpdate, KvWatchError, WatchFrom};
 use rivven_types::NodeId;
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use rivven_raft_client::KvClientWatch;
-use rivven_raft_proto::{KvUpdate, KvWatchError, WatchFrom};
+use rivven_raft_client::{KvUpdate, KvWatchError, WatchFrom};
 use tokio::time::Instant;
 
 use super::*;

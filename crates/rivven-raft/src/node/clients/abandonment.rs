@@ -5,7 +5,7 @@
 //! proposals, reads that must not be stale, the watches of clients, and new members.
 
 use rivven_kv::Refusal;
-use rivven_raft_proto::{
+use rivven_raft_client::{
     ReadError,
     error::{CLUSTER_RECOVERED, read_error},
     wire::ProposeResponse,

@@ -7,7 +7,7 @@ use std::{
 };
 
 use rivven_kv::Refusal;
-use rivven_raft_proto::{ClientLimits, limits::ProposalLimits};
+use rivven_raft_client::{ClientLimits, limits::ProposalLimits};
 use rivven_types::internal::lock;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use rivven_raft_proto::{ApplyCtx, ProposeError, RaftConfig, StateMachine};
+use rivven_raft_client::{ApplyCtx, ProposeError, RaftConfig, StateMachine};
 use tokio::time::Instant;
 
 use super::*;

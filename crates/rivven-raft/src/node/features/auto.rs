@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Weak, time::Duration};
 
-use rivven_raft_proto::{ObservedResult, OwnChange};
+use rivven_raft_client::{ObservedResult, OwnChange};
 use tokio::time::{Instant, sleep};
 
 use super::FeatureView;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use rivven_raft_client::{Client, session::Submitter};
-use rivven_raft_proto::{
+use rivven_raft_client::{
     Consistency, MemberError, ProposeError, RIVVEN_LEVEL, RaftConfig,
     command::{LogCommand, NAMESPACE_SYSTEM},
 };

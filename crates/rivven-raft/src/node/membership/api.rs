@@ -6,7 +6,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use rivven_kv::Refusal;
 use rivven_raft_client::submit::{Attempt, may_retry, unless_replaced};
-use rivven_raft_proto::{
+use rivven_raft_client::{
     MemberError, MemberOptions, StateMachine,
     error::{Down, leader_replaced, not_leader},
     system::membership::{

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use rivven_raft_proto::MemberError;
+use rivven_raft_client::MemberError;
 use rivven_types::NodeId;
 use tokio::time::timeout;
 

@@ -13,7 +13,7 @@ use openraft::{
     errors::{ClientWriteError, RaftError},
     raft::Precondition,
 };
-use rivven_raft_proto::{
+use rivven_raft_client::{
     CommandObserver, ObservedResult, OwnChange,
     system::{
         SystemCommand, SystemResponse,

@@ -6,7 +6,7 @@ use std::{
 };
 
 use rivven_kv::Refusal;
-use rivven_raft_proto::{
+use rivven_raft_client::{
     MemberError, MemberRefusal, StartError, StateMachine,
     system::membership::{DEFAULT_PRIORITY, JoinRequest, MemberRole},
 };

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rivven_kv::Refusal;
 use rivven_metrics::counter;
-use rivven_raft_proto::{
+use rivven_raft_client::{
     ObservedResult, OwnChange,
     system::{
         SystemResponse,

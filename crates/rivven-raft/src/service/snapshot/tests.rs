@@ -2,7 +2,7 @@
 
 use std::sync::Mutex as StdMutex;
 
-use rivven_raft_proto::{ApplyCtx, Consistency, StateMachine as _, system::System};
+use rivven_raft_client::{ApplyCtx, Consistency, StateMachine as _, system::System};
 use rivven_transport_rpc::{MAX_CHUNK_BYTES, TransferCtx, TransferError, Transport};
 
 use super::*;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::{collection::vec, prelude::*};
-use rivven_raft_proto::{
+use rivven_raft_client::{
     Refounding, RefoundingCause, SessionId,
     command::{NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM},
     system::{

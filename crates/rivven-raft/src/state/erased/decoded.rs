@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-use rivven_raft_proto::system::{Features, System};
+use rivven_raft_client::system::{Features, System};
 
 use crate::state::erased::{ErasedSnapshot, LOG_TARGET, MachineType, contain};
 

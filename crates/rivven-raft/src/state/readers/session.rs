@@ -1,4 +1,4 @@
-//! Sessions of [`PollWatches`](rivven_raft_proto::watch::wire::PollWatches) on a node: the watches of each, and their results.
+//! Sessions of [`PollWatches`](rivven_raft_client::watch::wire::PollWatches) on a node: the watches of each, and their results.
 
 use std::{
     collections::BTreeMap,
@@ -7,7 +7,7 @@ use std::{
 };
 
 use rivven_kv::{ChangePosition, KvAnswer, KvQuery, KvStore, Refusal, internal::Answers as _};
-use rivven_raft_proto::watch::wire::{Wanted, WatchPoll, WatchResults};
+use rivven_raft_client::watch::wire::{Wanted, WatchPoll, WatchResults};
 use rivven_types::internal::{encoding, lock};
 use tokio::{sync::watch, time::Instant};
 

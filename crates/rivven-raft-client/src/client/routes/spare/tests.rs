@@ -215,7 +215,7 @@ fn a_client_that_reaches_one_node_soon_stops_holding_it_and_dials_rarely() {
 fn a_member_of_an_earlier_history_is_no_spare() {
     let mut client = Client::with_spare(7);
     let mut recovered = names(Some(3), 3);
-    recovered.history = Some(rivven_raft_proto::wire::WireHistory {
+    recovered.history = Some(crate::wire::WireHistory {
         refoundings: 1,
         is_abandoned: false,
     });

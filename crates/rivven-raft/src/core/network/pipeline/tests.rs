@@ -6,7 +6,7 @@ use Answer::{At, Conflict, Cut};
 use bytes::Bytes;
 use futures_util::future::join;
 use openraft::{EntryPayload, Instant as _, errors::Unreachable};
-use rivven_raft_proto::command::LogCommand;
+use rivven_raft_client::command::LogCommand;
 use tokio::time::sleep;
 
 use super::*;

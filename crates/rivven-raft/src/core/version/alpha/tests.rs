@@ -6,7 +6,7 @@ use openraft::{
     storage::{RaftLogStorage as _, RaftLogStorageExt as _},
 };
 use openraft_rt::AsyncRuntime as _;
-use rivven_raft_proto::config::voters;
+use rivven_raft_client::config::voters;
 use rivven_raft_store::MemLogStore;
 use rivven_transport_rpc::Router;
 

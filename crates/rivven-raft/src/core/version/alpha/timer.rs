@@ -7,7 +7,7 @@
 use std::{pin::pin, time::Duration};
 
 use openraft::{RaftState, ServerState, async_runtime::watch::WatchReceiver as _, errors::Fatal};
-use rivven_raft_proto::config::Timing;
+use rivven_raft_client::config::Timing;
 use rivven_transport_rpc::internal::Ticks;
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep_until, timeout};

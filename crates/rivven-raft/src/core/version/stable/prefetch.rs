@@ -60,7 +60,7 @@ impl<R: RaftLogReader<TypeConfig>> ApplyReader<R> {
 #[cfg(test)]
 mod tests {
     use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
-    use rivven_raft_proto::command::LogCommand;
+    use rivven_raft_client::command::LogCommand;
     use rivven_raft_store::MemLogStore;
 
     use super::*;

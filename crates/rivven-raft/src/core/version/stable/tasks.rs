@@ -1,6 +1,6 @@
 //! Tasks that the alpha needs beside a core, and this version does not.
 
-use rivven_raft_proto::config::Timing;
+use rivven_raft_client::config::Timing;
 use rivven_transport_rpc::internal::Ticks;
 use rivven_types::NodeId;
 
