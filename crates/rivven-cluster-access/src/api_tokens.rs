@@ -7,7 +7,7 @@ use std::{future::Future, time::Duration};
 
 use rivven_cluster_client::WriteError;
 use rivven_cluster_runtime::raft_handle::RaftHandle;
-use rivven_cluster_state::{
+use rivven_cluster_metadata::{
     API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, api_tokens::ApiTokenCommand, published::Published,
 };
 use rivven_transport::{

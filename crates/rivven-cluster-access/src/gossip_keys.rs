@@ -7,7 +7,7 @@ use rivven_cluster_runtime::{
     ProblemKind, RotateError, StartError, audit::own::OwnEntries as _, catalogue::Problems, context::Context,
     error::discard_damaged, raft_handle::RaftHandle,
 };
-use rivven_cluster_state::published::Published;
+use rivven_cluster_metadata::published::Published;
 use rivven_partition::{Liveness, NodeStatus, PartitionState};
 use rivven_raft::{Consistency, RaftNode, Role};
 use rivven_transport::{

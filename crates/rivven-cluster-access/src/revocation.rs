@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use rivven_cluster_client::WriteError;
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
-use rivven_cluster_state::{
+use rivven_cluster_metadata::{
     Revocation, Revoke, RevokeRefusal,
     certificates::{CertificateCommand, CertificateRegistry, checked},
     published::Published,

@@ -15,7 +15,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_metadata::machine::ClusterState;
 use rivven_partition::TopicId;
 use rivven_raft_client::ConnectError;
 use rivven_transport::{

@@ -24,7 +24,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use rivven_cluster_state::{
+use rivven_cluster_metadata::{
     machine::{ClusterState, OpResponse},
     op::Op,
     transactions,

@@ -23,7 +23,7 @@ pub use leader::{Lapsed, LeaderError, PartitionLeader};
 pub use owner::OwnerMethod;
 pub use requester::Requester;
 pub use retry::Retry;
-pub use rivven_cluster_state::{
+pub use rivven_cluster_metadata::{
     API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, MAX_API_TOKENS, Revocation, Revoke, RevokeRefusal,
 };
 

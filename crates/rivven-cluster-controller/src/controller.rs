@@ -16,7 +16,7 @@ use std::{
 
 use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, status::Stage};
-use rivven_cluster_state::published::Published;
+use rivven_cluster_metadata::published::Published;
 use rivven_partition::{Liveness, NodeStatus, PartitionCommand, PartitionState, Policy, Reconciler};
 use rivven_raft::{Consistency, RIVVEN_FEATURE, RaftNode, Role};
 use rivven_transport_rpc::internal::unix_ms;

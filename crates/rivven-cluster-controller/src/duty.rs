@@ -19,7 +19,7 @@ use std::sync::{
 
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, status::Stage};
-use rivven_cluster_state::published::Published;
+use rivven_cluster_metadata::published::Published;
 use rivven_partition::{LeaderEpoch, Start, TopicName};
 use rivven_transport::TaskGroup;
 use rivven_types::{NodeId, PeerAddr};

@@ -26,7 +26,7 @@ use rivven_cluster_client::{
     kv::{Held, Holder, check_name},
 };
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, status::Stage};
-use rivven_cluster_state::published::Published;
+use rivven_cluster_metadata::published::Published;
 use rivven_partition::PartitionMap;
 use rivven_raft::{Consistency, KeyRange, KvEntry, KvStore, KvUpdate, WatchFrom};
 use rivven_transport::{TaskGroup, Work};

@@ -21,7 +21,7 @@ use rivven_cluster_runtime::{
     raft_handle::RaftHandle,
     status::Stage,
 };
-use rivven_cluster_state::{machine::ClusterState, published::Published};
+use rivven_cluster_metadata::{machine::ClusterState, published::Published};
 use rivven_partition::{NodeStatus, PartitionState};
 use rivven_raft::{RaftNode, RaftStatus};
 use rivven_transport::{PeerStatus, gossip_keys::KeyRingStore};

@@ -8,7 +8,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use rivven_cluster_state::{machine::ClusterState, published::Published};
+use rivven_cluster_metadata::{machine::ClusterState, published::Published};
 use rivven_raft::{
     Consistency, RaftNode, Role,
     internal::{ClusterHooks as _, Records},

@@ -7,7 +7,7 @@ use std::{
 };
 
 use rivven_cluster_config::{ClusterConfig, settings::AuditConfig, validate::CheckedConfig};
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_metadata::machine::ClusterState;
 use rivven_raft::{
     BackupReport, BackupSignature, DirCheck, KvStore, NodeDir, PartialDir, RecoveryPlan, Refounding,
     verify_backup,

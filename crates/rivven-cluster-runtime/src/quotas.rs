@@ -4,7 +4,7 @@ pub mod calls;
 pub(super) mod client_use;
 pub mod memory;
 
-use rivven_cluster_state::{machine::kv_quotas, published::Published};
+use rivven_cluster_metadata::{machine::kv_quotas, published::Published};
 use rivven_partition::Quotas;
 use rivven_raft::{KvUse, MAX_SESSIONS, RESERVED_SESSIONS, RaftNode};
 

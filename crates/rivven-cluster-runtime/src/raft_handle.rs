@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster_client::{ReadError, WriteError};
-use rivven_cluster_state::{
+use rivven_cluster_metadata::{
     join_tokens::TokenCommand,
     machine::{ClusterState, OpResponse},
     op::Op,
@@ -130,7 +130,7 @@ impl RaftHandle {
     }
 
     /// Waits until this node has applied every acknowledged change, so that a caller finds its own change in
-    /// [`Published`](rivven_cluster_state::published::Published).
+    /// [`Published`](rivven_cluster_metadata::published::Published).
     ///
     /// Stops waiting after 2 s without an error, because the caller's change is committed even if this node has not
     /// applied it yet.

@@ -230,7 +230,7 @@ pub mod access {
         PresentedToken, RevokeError, TrustChange,
     };
     pub use rivven_cluster_runtime::{AuditEntry, AuditLog, AuditOutcome, RotateError};
-    pub use rivven_cluster_state::{
+    pub use rivven_cluster_metadata::{
         API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, MAX_API_TOKENS, Revocation, Revoke, RevokeRefusal,
     };
 }

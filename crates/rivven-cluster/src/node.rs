@@ -41,7 +41,7 @@ use rivven_cluster_runtime::{
     raft_handle::RaftHandle,
     status::Stage,
 };
-use rivven_cluster_state::published::Published;
+use rivven_cluster_metadata::published::Published;
 use rivven_raft::NodeDir;
 use rivven_transport::{
     LocalIdentity, Router, TaskGroup,

@@ -5,7 +5,7 @@ use std::{any::TypeId, fmt, path::Path, sync::Arc};
 use rivven_cluster::{
     Cluster, DataPlane, StartError, duties::MetadataOnly, lifecycle::ClusterBuilder, services::Service,
 };
-use rivven_cluster_state::states::StateChange;
+use rivven_cluster_metadata::states::StateChange;
 
 use crate::{
     host::Host,

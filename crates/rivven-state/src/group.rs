@@ -18,7 +18,7 @@ use rivven_cluster::{
     raft::{NodeDir, internal::Attach as _},
     transport::CallCtx,
 };
-use rivven_cluster_state::states::StateRecord;
+use rivven_cluster_metadata::states::StateRecord;
 use rivven_types::internal::Backoff;
 use tokio::time::{Instant, sleep};
 

@@ -7,7 +7,7 @@ use std::{
 
 use rivven_cluster_client::WriteError;
 use rivven_cluster_runtime::{audit::own::OwnEntries as _, context::Context, raft_handle::RaftHandle};
-use rivven_cluster_state::{
+use rivven_cluster_metadata::{
     RevokeRefusal, certificates::CertificateCommand, machine::OpResponse, op::Op, published::Published,
 };
 use rivven_raft::{ProposeOptions, RIVVEN_FEATURE};

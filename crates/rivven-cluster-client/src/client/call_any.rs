@@ -1,6 +1,6 @@
 //! Calls to any node that a client reaches.
 
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_metadata::machine::ClusterState;
 use rivven_raft_client::Client;
 use rivven_transport::{CallCtx, CallError, Method, Outcome};
 use tokio::time::sleep;

@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_metadata::machine::ClusterState;
 use rivven_raft_client::Client;
 use rivven_transport::TaskGroup;
 use rivven_types::internal::lock;

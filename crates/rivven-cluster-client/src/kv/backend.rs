@@ -6,7 +6,7 @@ pub(super) mod remote;
 use std::{fmt, time::Duration};
 
 use futures_util::future::BoxFuture;
-use rivven_cluster_state::{machine::OpResponse, op::Op};
+use rivven_cluster_metadata::{machine::OpResponse, op::Op};
 use rivven_kv::{
     KeyRange, KvEntry, KvLease, LeaseId,
     internal::{Predecessor, PredecessorQuery},

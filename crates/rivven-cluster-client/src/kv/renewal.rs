@@ -82,7 +82,7 @@ mod tests {
     };
 
     use futures_util::future::BoxFuture;
-    use rivven_cluster_state::{
+    use rivven_cluster_metadata::{
         machine::{ClusterState, OpResponse},
         op::Op,
     };

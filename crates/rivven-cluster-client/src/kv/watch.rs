@@ -3,7 +3,7 @@
 use std::fmt;
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_metadata::machine::ClusterState;
 use rivven_raft_client::KvClientWatch;
 use rivven_raft_client::{KvUpdate, KvWatchError};
 

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use rivven_cluster_state::published::Published;
+use rivven_cluster_metadata::published::Published;
 use rivven_partition::{PartitionMap, TopicId};
 use rivven_transport::{CallCtx, CallError, Lifecycle, Method, TaskGroup, Transport};
 use rivven_transport_rpc::{CalledPartition, internal::TransportParts as _};

@@ -15,7 +15,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use rivven_cluster_client::WriteError;
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_metadata::machine::ClusterState;
 use rivven_partition::{
     InSyncRule, NodeStatus, Partition, PartitionChange, PartitionCommand, PartitionMap, Start, Step,
 };

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use rivven_cluster_client::{Kv, WriteError};
 use rivven_cluster_runtime::{raft_handle::RaftHandle, status::Stage};
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_metadata::machine::ClusterState;
 use rivven_partition::{PartitionError, Start, TopicSpec};
 use rivven_raft::{Consistency, RIVVEN_FEATURE};
 use rivven_types::internal::lock;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_cluster_state::certificates::CertificateRegistry;
+use rivven_cluster_metadata::certificates::CertificateRegistry;
 use rivven_transport::identity::CertificateRecord;
 use rivven_transport_rpc::internal::now_s;
 

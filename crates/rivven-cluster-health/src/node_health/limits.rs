@@ -1,7 +1,7 @@
 //! Limits of the whole cluster that are nearly or wholly reached.
 
 use rivven_cluster_runtime::{Problem, ProblemKind, TotalUse, quotas, raft_handle::RaftHandle};
-use rivven_cluster_state::{MAX_API_TOKENS, certificates::CertificateRegistry, published::Published};
+use rivven_cluster_metadata::{MAX_API_TOKENS, certificates::CertificateRegistry, published::Published};
 use rivven_partition::{MAX_PARTITIONS, MAX_TOPICS};
 use rivven_raft::{MAX_MEMBERS, RaftNode, internal::ClusterHooks as _};
 use rivven_transport::join::MAX_TOKENS;

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::try_join_all, stream::FuturesUnordered};
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_metadata::machine::ClusterState;
 use rivven_raft::{RaftNode, Role};
 use rivven_transport::{CallCtx, CallError, Rejection, Router, Transport, methods};
 use rivven_types::{NodeId, internal::lock};

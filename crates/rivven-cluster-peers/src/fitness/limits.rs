@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster_state::published::Published;
+use rivven_cluster_metadata::published::Published;
 use rivven_partition::{LEADER_LEASE_MS, PartitionMap};
 
 /// Shortest fault that makes a node unfit, however short the timeouts are. Busy machines and disks stall for less.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster_runtime::context::Context;
-use rivven_cluster_state::published::Published;
+use rivven_cluster_metadata::published::Published;
 use rivven_partition::NodeStatus;
 use rivven_raft::{Leadership, RaftWatch, Role, internal::skipped_heartbeats};
 use rivven_swim::MemberState;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_metadata::machine::ClusterState;
 use rivven_raft::{RaftNode, internal::ClusterHooks as _};
 use rivven_transport_rpc::internal::TransportParts as _;
 use tokio::time::Instant;

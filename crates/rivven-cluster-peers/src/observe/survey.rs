@@ -15,7 +15,7 @@ use futures_util::{
     stream::FuturesUnordered,
 };
 use rivven_cluster_runtime::ProblemKind;
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_metadata::machine::ClusterState;
 use rivven_partition::Start;
 use rivven_raft::RaftNode;
 use rivven_transport::{CallCtx, CallError, Rejection, Router, methods};

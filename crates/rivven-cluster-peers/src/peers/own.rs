@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_metadata::machine::ClusterState;
 use rivven_raft::RaftNode;
 use rivven_types::internal::lock;
 use tokio::time::Instant;

@@ -1,6 +1,6 @@
 //! Entries for the commands that clients and operators propose over QUIC.
 
-use rivven_cluster_state::{machine::OpResponse, op::Op};
+use rivven_cluster_metadata::{machine::OpResponse, op::Op};
 use rivven_raft::{
     CommandObserver, KeyRange, KvCommand, KvOp, KvQuery, KvResponse, ObservedCommand, ObservedResult,
     OwnChange,

@@ -9,7 +9,7 @@ use std::{
 
 use rivven_cluster_client::Kv;
 use rivven_cluster_config::validate::BackupConfig;
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_metadata::machine::ClusterState;
 use rivven_disk::{File, remove};
 use rivven_raft::{Backup, RaftNode};
 use rivven_transport::TaskGroup;

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use rivven_cluster_state::published::Published;
+use rivven_cluster_metadata::published::Published;
 use rivven_transport::{
     Router, TaskGroup,
     admission::{Cost, Declaration},

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_cluster_state::{machine::ClusterState, published::Published};
+use rivven_cluster_metadata::{machine::ClusterState, published::Published};
 use rivven_partition::NodeStatus;
 use rivven_raft::{
     JoinAs, JoinRequest, MemberError, MemberRefusal, RaftNode, ask_to_join, internal::ask_in_turn,

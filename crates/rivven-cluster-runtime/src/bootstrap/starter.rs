@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use rivven_cluster_state::{machine::ClusterState, published::Published};
+use rivven_cluster_metadata::{machine::ClusterState, published::Published};
 use rivven_raft::{NodeDir, RaftConfig, RaftNode};
 use rivven_transport::Router;
 use rivven_types::internal::lock;

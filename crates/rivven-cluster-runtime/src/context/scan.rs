@@ -2,7 +2,7 @@
 
 use std::{future::pending, panic::resume_unwind};
 
-use rivven_cluster_state::published::Published;
+use rivven_cluster_metadata::published::Published;
 use rivven_transport::TaskGroup;
 use tokio::task::JoinError;
 

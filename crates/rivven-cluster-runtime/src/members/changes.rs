@@ -1,6 +1,6 @@
 //! Raft membership: its current state, and changes by an operator.
 
-use rivven_cluster_state::{machine::ClusterState, published::Published};
+use rivven_cluster_metadata::{machine::ClusterState, published::Published};
 use rivven_raft::{
     MemberChange, MemberChanged, MemberError, MemberOptions, MembershipPlan, MembershipView, Outcome,
     RaftNode,

@@ -15,7 +15,7 @@ use std::{
 
 use futures_util::{FutureExt as _, future::join_all};
 use rivven_cluster_client::client::founding::FoundingAnswer;
-use rivven_cluster_state::published::Published;
+use rivven_cluster_metadata::published::Published;
 use rivven_raft::Consistency;
 use rivven_transport::{
     CallCtx, CallError, Caller, PeerIdentity, PeerStatus, PeerVerdict, Rejection, Router, Transport,

@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_cluster_client::Refusal;
-use rivven_cluster_state::published::Published;
+use rivven_cluster_metadata::published::Published;
 use rivven_partition::NodeStatus;
 use rivven_raft::{RaftNode, internal::ClusterHooks as _};
 use rivven_swim::{MemberEvent, MemberState, MemberView};

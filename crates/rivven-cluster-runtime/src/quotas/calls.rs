@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rivven_cluster_state::published::Published;
+use rivven_cluster_metadata::published::Published;
 use rivven_transport::admission::{Admission, Quota};
 
 use super::memory;

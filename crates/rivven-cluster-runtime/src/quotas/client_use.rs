@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use rivven_cluster_client::ReadError;
-use rivven_cluster_state::{machine::kv_quotas, published::Published};
+use rivven_cluster_metadata::{machine::kv_quotas, published::Published};
 use rivven_raft::{Consistency, RaftNode};
 
 use super::{quotas, total};

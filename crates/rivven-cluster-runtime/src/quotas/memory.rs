@@ -5,7 +5,7 @@ mod release;
 
 use std::{sync::Mutex, time::Duration};
 
-use rivven_cluster_state::{
+use rivven_cluster_metadata::{
     machine::ClusterState,
     memory::{MemoryCommand, MemoryLimit},
     op::Op,

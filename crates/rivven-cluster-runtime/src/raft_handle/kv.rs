@@ -7,7 +7,7 @@ use rivven_cluster_client::{
     Kv, ReadError, WriteError,
     kv::{Guards, KvNode, Submitter, Updates},
 };
-use rivven_cluster_state::{
+use rivven_cluster_metadata::{
     machine::{ClusterState, OpResponse},
     op::Op,
 };

@@ -8,7 +8,7 @@ use rivven_cluster_access::{
 };
 use rivven_cluster_client::ReadError;
 use rivven_cluster_runtime::{ClientUse, quotas};
-use rivven_cluster_state::{ApiToken, Revoke};
+use rivven_cluster_metadata::{ApiToken, Revoke};
 use rivven_transport::{
     CallError,
     identity::{Access, ApiSecret},

@@ -2,7 +2,7 @@
 //! command that cannot be applied. Each method first reads the status of the replicas, and refuses a change that this
 //! status does not justify.
 
-use rivven_cluster_state::states::StateChange;
+use rivven_cluster_metadata::states::StateChange;
 
 use super::state_list::Replicas;
 use crate::{

@@ -38,7 +38,7 @@ use rivven_cluster::{
     NodeId, RaftNode,
     raft::{ReadError, internal::GroupControl as _},
 };
-use rivven_cluster_state::states::StateChange;
+use rivven_cluster_metadata::states::StateChange;
 use rivven_types::internal::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64_with_seed;

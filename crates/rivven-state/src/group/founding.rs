@@ -18,7 +18,7 @@ use rivven_cluster::{
     NodeId, RaftNode, disk,
     raft::internal::{GroupControl as _, restored_path},
 };
-use rivven_cluster_state::states::{StateChange, StateRecord};
+use rivven_cluster_metadata::states::{StateChange, StateRecord};
 use tokio::time::{Instant, sleep};
 
 use crate::{

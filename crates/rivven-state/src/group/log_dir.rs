@@ -8,7 +8,7 @@ use rivven_cluster::{
     monitoring::unix_ms,
     raft::{NodeDir, OfflineError, internal::create_log, recover},
 };
-use rivven_cluster_state::states::StateRecord;
+use rivven_cluster_metadata::states::StateRecord;
 
 use crate::local::{Local, remove_tree};
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_cluster::NodeId;
-use rivven_cluster_state::states::StateRecord;
+use rivven_cluster_metadata::states::StateRecord;
 
 use crate::{
     state::planted::is_planted,

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_cluster_state::states::StateRecord;
+use rivven_cluster_metadata::states::StateRecord;
 use rivven_types::internal::{Backoff, lock};
 use tokio::{
     sync::mpsc,

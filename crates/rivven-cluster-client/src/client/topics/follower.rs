@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::select_all};
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_metadata::machine::ClusterState;
 use rivven_raft_client::Client;
 use rivven_transport::{CallCtx, CallError};
 use rivven_types::internal::lock;

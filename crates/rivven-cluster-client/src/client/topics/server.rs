@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rivven_cluster_state::published::Published;
+use rivven_cluster_metadata::published::Published;
 use rivven_partition::{
     PartitionMap,
     internal::{LeaderChanges, Routing as _},

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rivven_cluster_state::published::Published;
+use rivven_cluster_metadata::published::Published;
 use rivven_partition::{
     HISTORY_COMMANDS, LeaderEpoch, NodeAddrs, PartitionChange, PartitionCommand, PartitionState,
     Registration, Step, TopicId,

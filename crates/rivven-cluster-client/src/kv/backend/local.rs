@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use rivven_cluster_state::{
+use rivven_cluster_metadata::{
     machine::{ClusterState, OpResponse},
     op::Op,
 };

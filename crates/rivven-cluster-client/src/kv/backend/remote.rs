@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use rivven_cluster_state::{
+use rivven_cluster_metadata::{
     machine::{ClusterState, OpResponse},
     op::Op,
 };

@@ -1,6 +1,6 @@
 //! Authorities, and certificates of clients.
 
-use rivven_cluster_state::certificates::CertificateRegistry;
+use rivven_cluster_metadata::certificates::CertificateRegistry;
 use rivven_transport::{identity::CertificateRecord, internal::AuthorityRecord};
 
 use super::{DAY_S, NOW_S, Survey, check};

@@ -123,7 +123,7 @@ fn gossip_is_blocked_only_where_a_member_answers_otherwise() {
 /// Provokes and resolves `revocations-nearly-full`.
 #[test]
 fn the_leader_warns_of_many_revocations_until_one_is_deleted() {
-    let many = rivven_cluster_state::certificates::CertificateRegistry::MAX_REVOCATIONS / 10 * 9;
+    let many = rivven_cluster_metadata::certificates::CertificateRegistry::MAX_REVOCATIONS / 10 * 9;
     let warning = [("revocations-nearly-full", "`rivven-node cert unrevoke --ended`")];
     for (revocations, expected) in [(many, &warning[..]), (many - 1, &[])] {
         let on_leader = |facts: &mut Facts| {

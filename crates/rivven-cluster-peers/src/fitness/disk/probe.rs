@@ -2,7 +2,7 @@
 
 use std::{io, path::Path, time::Duration};
 
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_metadata::machine::ClusterState;
 use rivven_disk::File;
 use rivven_raft::RaftNode;
 use rivven_transport::TaskGroup;

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_cluster_state::memory::MemoryLimit;
+use rivven_cluster_metadata::memory::MemoryLimit;
 
 /// Memory of a node besides its state: program, log cache and queue, history, kept responses and connections. An eighth
 /// of the limit is added for fragmentation.

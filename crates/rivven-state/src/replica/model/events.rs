@@ -1,7 +1,7 @@
 //! [`Event`]: the commands, deployments and faults of a script.
 
 use rivven_cluster::NodeId;
-use rivven_cluster_state::states::StateRecord;
+use rivven_cluster_metadata::states::StateRecord;
 
 use super::{
     log::{Logged, Position},

@@ -3,7 +3,7 @@
 use std::{io, sync::Arc};
 
 use anyhow::{Context as _, Result};
-use rivven_cluster_state::{
+use rivven_cluster_metadata::{
     machine::{ClusterCommand, ClusterState},
     op::Op,
     published::Published,
