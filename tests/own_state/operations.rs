@@ -2,7 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use rivven_cluster::{Cluster, MemberChange, MemberOptions, NodeId, offline};
+use rivven_cluster::{
+    Cluster, NodeId,
+    membership::{MemberChange, MemberOptions},
+    offline,
+};
 use rivven_sim::{Fault, Faults, Image, Volume};
 use rivven_state::prelude::*;
 use tokio::time::sleep;

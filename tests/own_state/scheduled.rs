@@ -7,7 +7,7 @@ use std::sync::{
 
 use rivven_cluster::{
     Cluster, ClusterConfig,
-    raft::{BackupReport, verify_backup},
+    raft::recovery::{BackupReport, verify_backup},
     services::{BackupPart, Service, ServiceFuture, ServiceReport},
 };
 use rivven_sim::{Host, Node};

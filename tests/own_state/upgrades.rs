@@ -1,6 +1,6 @@
 //! Programs that get a state, change it, and lose it.
 
-use rivven_cluster::{HealthState, MemberChange, Outcome};
+use rivven_cluster::{HealthState, Outcome, membership::MemberChange};
 use rivven_state::prelude::*;
 use tokio::time::sleep;
 

@@ -145,7 +145,11 @@ fn the_release_notes_begin_with_this_version() {
 
 #[test]
 fn the_limits_of_the_readme_are_those_of_the_code() {
-    use rivven_raft::{MAX_COMMAND_BYTES, MAX_KEY_BYTES, MAX_MEMBERS, MAX_VALUE_BYTES};
+    use rivven_raft::{
+        MAX_COMMAND_BYTES,
+        keys::{MAX_KEY_BYTES, MAX_VALUE_BYTES},
+        membership::MAX_MEMBERS,
+    };
 
     let key = MAX_KEY_BYTES >> 10;
     let value = MAX_VALUE_BYTES >> 20;

@@ -8,9 +8,11 @@ use std::{fs, path::Path, time::Duration};
 
 use rivven_backup::{Archive, Backups, Progress, RestoreTarget};
 use rivven_cluster::{
-    Cluster, ClusterConfig, Consistency, HealthState, KvOp, KvTxn, TopicChange, TopicSpec,
+    Cluster, ClusterConfig, Consistency, HealthState, KvTxn, TopicSpec,
     identity::{CA_FILE, CERT_FILE, CertificateAuthority, KEY_FILE},
-    raft::{RIVVEN_FEATURE, RIVVEN_LEVEL},
+    keys::KvOp,
+    raft::features::{RIVVEN_FEATURE, RIVVEN_LEVEL},
+    topics::TopicChange,
 };
 use rivven_group::{Groups, Offset, PartitionId, Subscription};
 use rivven_log::{Log, LogClient, LogOptions, RESTORING_SETTING, SegmentStore, Sequence};

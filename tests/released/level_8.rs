@@ -12,7 +12,7 @@ use std::{
 use rivven_backup::{Archive, Backups, Progress, Selection};
 use rivven_cluster::{
     Cluster, ClusterConfig, Consistency, offline,
-    raft::{RIVVEN_FEATURE, RIVVEN_LEVEL},
+    raft::features::{RIVVEN_FEATURE, RIVVEN_LEVEL},
 };
 use rivven_group::{Groups, Offset, PartitionId};
 use rivven_log::{Log, LogOptions, SegmentStore};

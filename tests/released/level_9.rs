@@ -12,7 +12,7 @@ use rivven_cluster::{
     identity::Authorities,
     lifecycle::BackupSeries,
     offline,
-    raft::{RIVVEN_FEATURE, RIVVEN_LEVEL},
+    raft::features::{RIVVEN_FEATURE, RIVVEN_LEVEL},
     shards::Shard,
     transport::Provider,
 };

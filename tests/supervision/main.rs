@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
-use rivven_cluster::{Cluster, ClusterConfig, Phase};
+use rivven_cluster::{Cluster, ClusterConfig, lifecycle::Phase};
 use rivven_log::{Log, LogOptions, SegmentStore};
 use rivven_state::prelude::*;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! Disks that hang.
 
-use rivven_cluster::{HealthState, NodeStatus};
+use rivven_cluster::{HealthState, topics::NodeStatus};
 use rivven_types::NodeId;
 use tokio::time::sleep;
 
@@ -74,7 +74,7 @@ fn two_of_five_disks_hang_and_no_drain_or_transfer_gives_their_nodes_anything() 
         let drained = node.status().controller.unwrap();
         let plan = node
             .partitions()
-            .plan(&rivven_cluster::PlanOptions::default())
+            .plan(&rivven_cluster::topics::PlanOptions::default())
             .await
             .unwrap();
         let operate = async {

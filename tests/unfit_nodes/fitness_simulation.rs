@@ -7,8 +7,8 @@ use std::{
 };
 
 use rivven_cluster::{
-    Cluster, DataPlane, Lead, NodeStatus, PartitionMap, Profile, Release, Replica, SingletonRun, StartError,
-    TopicSpec,
+    Cluster, DataPlane, Lead, Profile, Release, Replica, SingletonRun, StartError, TopicSpec,
+    topics::{NodeStatus, PartitionMap},
 };
 use rivven_sim::{Host, Node, World};
 use rivven_transport::LinkProfile;

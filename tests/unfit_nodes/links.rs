@@ -1,6 +1,9 @@
 //! Links that are cut, or too thin.
 
-use rivven_cluster::{Consistency, NodeStatus, Profile, TopicChange};
+use rivven_cluster::{
+    Consistency, Profile,
+    topics::{NodeStatus, TopicChange},
+};
 use rivven_transport::LinkProfile;
 use tokio::time::{sleep, timeout};
 

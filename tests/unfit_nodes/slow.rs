@@ -3,7 +3,11 @@
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use futures_util::future::join_all;
-use rivven_cluster::{ClusterHealth, HealthState, MemberChange, MemberOptions, NodeStatus};
+use rivven_cluster::{
+    ClusterHealth, HealthState,
+    membership::{MemberChange, MemberOptions},
+    topics::NodeStatus,
+};
 use rivven_transport::LinkProfile;
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep};

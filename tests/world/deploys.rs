@@ -16,9 +16,11 @@ use std::{
 };
 
 use rivven_cluster::{
-    Check, Cluster, Consistency, DrainBlocker, HealthState, KvOp, KvTxn, MemberChange, MemberOptions,
-    Outcome, TopicSpec,
+    Check, Cluster, Consistency, HealthState, KvTxn, Outcome, TopicSpec,
     identity::Roles,
+    keys::KvOp,
+    lifecycle::DrainBlocker,
+    membership::{MemberChange, MemberOptions},
     services::{Service, ServiceFuture, ServiceNode, ServiceReport},
     transport::{CallCtx, Rejection, methods},
 };

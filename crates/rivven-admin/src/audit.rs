@@ -3,7 +3,10 @@
 use std::net::SocketAddr;
 
 use hyper::{Method, Request, StatusCode};
-use rivven_cluster::{AuditEntry, AuditLog, AuditOutcome, Cluster};
+use rivven_cluster::{
+    Cluster,
+    access::{AuditEntry, AuditLog, AuditOutcome},
+};
 use serde_json::Value;
 
 use crate::{

@@ -24,7 +24,9 @@ use hyper::{
     header::{CONNECTION, CONTENT_RANGE, HeaderValue, VARY},
     service::Service,
 };
-use rivven_cluster::{AnonymousAccess, Cluster, TraceContext, identity::Rights, transport::TlsServer};
+use rivven_cluster::{
+    AnonymousAccess, Cluster, identity::Rights, monitoring::TraceContext, transport::TlsServer,
+};
 use tokio::{net::TcpListener, sync::Semaphore, time::sleep};
 
 use crate::{

@@ -18,7 +18,7 @@ use hyper::Request;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use rivven_admin::{AdminToken, HealthService, TOKEN_BYTES};
 use rivven_cluster::{
-    AuditTarget,
+    configuration::AuditTarget,
     identity::{Access, AccessRole, KeyGrant, Principal, Role},
     transport::{self, CallCtx, methods},
 };

@@ -10,7 +10,7 @@ use std::{
 use rivven_cluster::{
     identity::NodeIdentity,
     lifecycle::{BackupKind, BackupNote},
-    raft::DiskReserve,
+    raft::storage::DiskReserve,
 };
 use rivven_log::RESTORING_SETTING;
 

@@ -13,7 +13,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rivven_cluster::{
     TopicId, WriteError,
     lifecycle::{BackupNote, BackupRun},
-    unix_ms,
+    monitoring::unix_ms,
 };
 use rivven_group::GroupError;
 use rivven_types::internal::lock;

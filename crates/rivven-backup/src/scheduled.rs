@@ -19,10 +19,10 @@ use std::{
 };
 
 use rivven_cluster::{
-    Cluster, ClusterConfig, ProblemKind, StartError, WeakCluster, disk,
+    Cluster, ClusterConfig, StartError, WeakCluster, disk,
     lifecycle::{BackupKind, BackupNote, BackupSeries},
+    monitoring::{ProblemKind, unix_ms},
     services::{Service, ServiceBudget, ServiceFinding, ServiceReport},
-    unix_ms,
 };
 use rivven_log::LogError;
 use rivven_types::internal::{ShellCommand, lock};

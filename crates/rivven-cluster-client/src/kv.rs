@@ -67,7 +67,7 @@ pub use self::{
 /// # let dir = tempfile::tempdir()?;
 /// # let cluster = Cluster::start(ClusterConfig::dev_cluster(dir.path(), 1)?.remove(0)).await?;
 /// # cluster.wait_ready(Duration::from_secs(30)).await?;
-/// use rivven_cluster::{Consistency, KvCompare, KvOp, KvTxn, Lifetime, Swap};
+/// use rivven_cluster::{Consistency, keys::{KvCompare, KvOp, Lifetime}, KvTxn, Swap};
 ///
 /// let kv = cluster.kv();
 /// let revision = kv.put("color", "red").await?;

@@ -75,9 +75,9 @@ pub trait DataPlane: Send + Sync + 'static {
     /// Called first, before the node opens its ports, and again after [`Self::stopping`]. By default `None`: unknown.
     ///
     /// After a crash, or if the positions differ from those at the last stop, the replicas of this node are
-    /// [unverified](crate::Partition::unverified): intact ones are elected first. If there is none, the greatest
+    /// [unverified](crate::topics::Partition::unverified): intact ones are elected first. If there is none, the greatest
     /// position wins, and a single replica waits until a second one that was in sync is back. A replica that is shorter
-    /// than at a clean stop [lacks data](crate::Partition::lacking). Without positions and a [`Self::storage_dir`], the
+    /// than at a clean stop [lacks data](crate::topics::Partition::lacking). Without positions and a [`Self::storage_dir`], the
     /// replicas are unverified after every restart, and any of them leads if none is intact.
     ///
     /// Listed replicas that belong to other nodes by now are [closed](Self::close).
@@ -92,7 +92,7 @@ pub trait DataPlane: Send + Sync + 'static {
     ///
     /// The node keeps the file `owner.json` there. It refuses the storage of another node or cluster with
     /// `foreign-store`, and notices that it has got another one, such as an empty mount point. Its
-    /// replicas then [lack data](crate::Partition::lacking).
+    /// replicas then [lack data](crate::topics::Partition::lacking).
     fn storage_dir(&self) -> Option<PathBuf> {
         None
     }
@@ -101,7 +101,7 @@ pub trait DataPlane: Send + Sync + 'static {
     /// default `None`: unknown.
     ///
     /// Called every 5 s and after [`Self::stopping`], and the result is kept in the data directory. A replica for which
-    /// [`Self::stored`] later reports less [lacks data](crate::Partition::lacking): it is filled from the others, or
+    /// [`Self::stored`] later reports less [lacks data](crate::topics::Partition::lacking): it is filled from the others, or
     /// its partition waits until the storage returns or an operator accepts the loss. Unclean elections
     /// [compare](crate::PartitionManager::positions) the ends.
     fn extent(&self, replica: (TopicId, u32)) -> Option<Extent> {

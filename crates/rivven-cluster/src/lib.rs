@@ -81,16 +81,21 @@ pub use rivven_cluster_health::ClusterHealth;
 pub use rivven_cluster_runtime::{ClusterStatus, Members, StartError};
 pub use rivven_hashring::HashRing;
 pub use rivven_partition::TopicSpec;
-pub use rivven_raft::{Consistency, KvEntry, KvTxn, Outcome, RaftConfig, RaftNode, StateMachine};
+pub use rivven_raft::{
+    Consistency, Outcome, RaftConfig, RaftNode, StateMachine,
+    keys::{KvEntry, KvTxn},
+};
 pub use rivven_swim::{SwimConfig, SwimNode};
 pub use rivven_transport::{Carrier, identity, join};
 pub use rivven_types::{NodeId, PeerAddr};
 
-// Released programs name these items at the root. Without `no_inline`, the first page would list them all.
-#[doc(no_inline)]
 pub use self::{
-    access::*, configuration::*, duties::*, keys::*, lifecycle::*, locks::*, membership::*, monitoring::*,
-    topics::*,
+    configuration::{AnonymousAccess, Profile},
+    duties::{Lapsed, Position},
+    keys::Swap,
+    membership::{BootEpoch, ClusterId},
+    monitoring::{Check, HealthState},
+    topics::{LeaderEpoch, SETTING_KEYS, TopicId},
 };
 /// The layers, for everything that this crate does not export itself.
 pub use {
@@ -102,9 +107,13 @@ pub use {
 pub mod keys {
     pub use rivven_cluster_client::{KvCommitted, KvListing, KvWritten, Swap};
     pub use rivven_raft::{
-        CompareTarget, Comparison, KeyRange, KvCommand, KvCompare, KvEvent, KvLease, KvOp, KvOpResult,
-        KvReadError, KvResponse, KvStore, KvUpdate, KvWatchError, LeaseId, Lifetime, MAX_KEY_BYTES,
-        MAX_VALUE_BYTES, Read, Refusal, SessionId, WatchFrom,
+        Read,
+        keys::{
+            CompareTarget, Comparison, KeyRange, KvCommand, KvCompare, KvEvent, KvLease, KvOp, KvOpResult,
+            KvReadError, KvResponse, KvStore, KvUpdate, KvWatchError, LeaseId, Lifetime, MAX_KEY_BYTES,
+            MAX_VALUE_BYTES, Refusal, WatchFrom,
+        },
+        sessions::SessionId,
     };
 }
 
@@ -158,7 +167,7 @@ pub mod membership {
     pub use rivven_cluster_runtime::{Member, MembershipError, TransferError};
     #[expect(deprecated, reason = "programs may use former names")]
     pub use rivven_raft::MemberHold;
-    pub use rivven_raft::{
+    pub use rivven_raft::membership::{
         DEFAULT_PRIORITY, MemberChange, MemberChanged, MemberError, MemberInfo, MemberOptions, MemberRefusal,
         MemberRole, MemberStanding, MemberStep, MembershipEvent, MembershipEventKind, MembershipPlan,
         MembershipView, QuorumState, Replace, StepBlocker,
@@ -186,7 +195,10 @@ pub mod lifecycle {
         BackupError, BackupKind, BackupNote, BackupOutlook, BackupRun, BackupSeries, BackupStatus,
         BackupVolume, Phase, SavedBackup, VolumeError,
     };
-    pub use rivven_raft::{Fabric, FeatureLevels, FeatureView, FinalizeError};
+    pub use rivven_raft::{
+        Fabric,
+        features::{FeatureLevels, FeatureView, FinalizeError},
+    };
     pub use rivven_transport::{Lifecycle, TaskFailure, Work};
 }
 
@@ -229,8 +241,8 @@ pub mod access {
         ApiTokenError, CertificateState, Certificates, IssuerKey, JoinTokenError, MemberTrust,
         PresentedToken, RevokeError, TrustChange,
     };
-    pub use rivven_cluster_runtime::{AuditEntry, AuditLog, AuditOutcome, RotateError};
     pub use rivven_cluster_metadata::{
         API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, MAX_API_TOKENS, Revocation, Revoke, RevokeRefusal,
     };
+    pub use rivven_cluster_runtime::{AuditEntry, AuditLog, AuditOutcome, RotateError};
 }

@@ -28,6 +28,7 @@ use rivven_cluster_health::{
     doctor::Instruments,
     monitor::Monitor,
 };
+use rivven_cluster_metadata::published::Published;
 use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{
     StartError, backup,
@@ -41,7 +42,6 @@ use rivven_cluster_runtime::{
     raft_handle::RaftHandle,
     status::Stage,
 };
-use rivven_cluster_metadata::published::Published;
 use rivven_raft::NodeDir;
 use rivven_transport::{
     LocalIdentity, Router, TaskGroup,

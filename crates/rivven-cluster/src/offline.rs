@@ -8,8 +8,11 @@ pub use rivven_cluster_runtime::offline::{
     verify_backup_from,
 };
 pub use rivven_raft::{
-    Backup, BackupReport, BackupSignature, DirCheck, LogCheck, LogPosition, MAX_REFOUNDINGS, MemberEntry,
-    REFOUNDING_GAP, RecoveryPlan, Refounding, RefoundingCause, verify_backup,
+    Backup,
+    recovery::{
+        BackupReport, BackupSignature, DirCheck, LogCheck, LogPosition, MAX_REFOUNDINGS, MemberEntry,
+        REFOUNDING_GAP, RecoveryPlan, Refounding, RefoundingCause, verify_backup,
+    },
 };
 #[expect(deprecated, reason = "programs may use the former names")]
 pub use rivven_raft::{LogPlace, MemberPlace};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
-use rivven_cluster::LeaderError;
+use rivven_cluster::topics::LeaderError;
 use rivven_group::{Group, GroupError, PartitionId};
 use rivven_log::{LogClient, LogError};
 

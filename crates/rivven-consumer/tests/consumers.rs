@@ -9,7 +9,9 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use cluster_rig::{Rig, TIMEOUT};
 use futures_util::future::join_all;
-use rivven_cluster::{Client, Profile, Singleton, TopicChange, TopicSpec, transport::TaskGroup, unix_ms};
+use rivven_cluster::{
+    Client, Profile, Singleton, TopicSpec, monitoring::unix_ms, topics::TopicChange, transport::TaskGroup,
+};
 use rivven_consumer::{
     BatchConsumer, Consumer, ConsumerOptions, Delivery, Event, Message, OutOfRange, StartAt,
 };

@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster::KvOp;
+use rivven_cluster::keys::KvOp;
 use tokio::time::Instant;
 
 use self::group::Group;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster::unix_ms;
+use rivven_cluster::monitoring::unix_ms;
 
 use crate::{
     error::GroupError,

@@ -10,7 +10,8 @@ pub(crate) mod scan;
 use std::{collections::BTreeMap, sync::Arc};
 
 use rivven_cluster::{
-    Client, Cluster, Consistency, KeyRange, Kv, KvCompare, KvOp, KvOpResult, KvTxn, TopicId, WriteError,
+    Client, Cluster, Consistency, Kv, KvTxn, TopicId, WriteError,
+    keys::{KeyRange, KvCompare, KvOp, KvOpResult},
 };
 
 use self::scan::{GroupInfo, GroupScan};

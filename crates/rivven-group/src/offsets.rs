@@ -3,7 +3,10 @@
 
 use std::sync::Arc;
 
-use rivven_cluster::{Consistency, Kv, KvCompare, KvOp, KvTxn};
+use rivven_cluster::{
+    Consistency, Kv, KvTxn,
+    keys::{KvCompare, KvOp},
+};
 use tokio::sync::Mutex;
 
 use crate::{

@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use rivven_cluster::{KvCompare, KvOp, KvTxn, LeaderEpoch, NodeId, TopicId};
+use rivven_cluster::{
+    KvTxn, LeaderEpoch, NodeId, TopicId,
+    keys::{KvCompare, KvOp},
+};
 use rivven_types::internal::encoding;
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 

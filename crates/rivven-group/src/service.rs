@@ -11,8 +11,9 @@ use std::{
 };
 
 use rivven_cluster::{
-    Cluster, Consistency, LockError, NodeId, Singleton,
+    Cluster, Consistency, NodeId, Singleton,
     identity::Rights,
+    locks::LockError,
     transport::{CallCtx, CallError, Rejection},
 };
 use rivven_types::internal::lock;

@@ -10,9 +10,10 @@ use cluster_rig::{Rig, TIMEOUT};
 use futures_util::future::join_all;
 use rivven_admin::MetricsRecorder;
 use rivven_cluster::{
-    Client, ClientConfig, Cluster, Profile, TopicChange, TopicSpec,
+    Client, ClientConfig, Cluster, Profile, TopicSpec,
     identity::{KeyGrant, KeyGrants, Label, SanTemplate, issue_client},
     simulation,
+    topics::TopicChange,
 };
 use rivven_group::{
     Assignment, Claim, Group, GroupError, Groups, MemberId, Offset, PartitionId, Subscription, Worker,

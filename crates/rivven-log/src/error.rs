@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use rivven_cluster::{LeaderError, NodeId, Outcome, Position, transport::CallError};
+use rivven_cluster::{NodeId, Outcome, Position, topics::LeaderError, transport::CallError};
 use serde::{Deserialize, Serialize};
 
 use crate::MAX_RECORD_BYTES;

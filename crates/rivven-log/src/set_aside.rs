@@ -11,8 +11,9 @@ use std::{
 };
 
 use rivven_cluster::{
-    InstanceId, LeaderEpoch, TopicId,
+    LeaderEpoch, TopicId,
     disk::{self, File},
+    membership::InstanceId,
 };
 
 pub(crate) use self::replay::Replay;
@@ -280,7 +281,9 @@ impl Origin {
             .split(' ');
         let [id, partition, start, end, epoch] = [(); 5].map(|()| fields.next()?.parse::<u64>().ok());
         Some(Self {
-            topic: rivven_cluster::TopicName::new(fields.next()?).ok()?.to_string(),
+            topic: rivven_cluster::topics::TopicName::new(fields.next()?)
+                .ok()?
+                .to_string(),
             topic_id: TopicId(id?),
             partition: partition?.try_into().ok()?,
             offsets: Some(start?..end?).filter(|offsets| !offsets.is_empty())?,

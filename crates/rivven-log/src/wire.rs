@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use rivven_cluster::{
-    InstanceId, LeaderEpoch, PartitionEpoch, Position, Start, TopicId,
+    LeaderEpoch, Position, TopicId,
+    duties::Start,
+    membership::InstanceId,
+    topics::PartitionEpoch,
     transport::{
         admission::{Cost, Declaration},
         identity::{DELETED_RECORDS, Rights, Role, Roles},

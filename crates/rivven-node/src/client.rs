@@ -124,7 +124,7 @@ impl AdminClient {
     ///
     /// # Panics
     /// Called outside a tokio runtime.
-    pub fn remote(config: &ClientConfig) -> Result<Self, rivven_cluster::ClientError> {
+    pub fn remote(config: &ClientConfig) -> Result<Self, rivven_cluster::lifecycle::ClientError> {
         Ok(Self::of(Server::Quic(QuicServer::open(config)?)))
     }
 

@@ -72,8 +72,8 @@ impl BackupError {
 
 /// Backup that is being read: the content of a snapshot file, with checksums per block and for the whole file.
 ///
-/// Can be read until it is dropped, and uses disk space until then. [`verify_backup`](crate::verify_backup) checks
-/// a stored copy; [`restore_backup`](crate::restore_backup) creates a new group from it.
+/// Can be read until it is dropped, and uses disk space until then. [`verify_backup`](crate::recovery::verify_backup) checks
+/// a stored copy; [`restore_backup`](crate::recovery::restore_backup) creates a new group from it.
 pub struct Backup {
     data: SnapshotData,
     /// Length and checksum of `data`.

@@ -152,7 +152,7 @@ impl<S: StateMachine> RaftBuilder<S> {
     }
 
     /// Limits the rate at which snapshots are sent, in bytes per second for all nodes together. Default: no limit.
-    /// A value below [`MIN_SNAPSHOT_RATE`](crate::MIN_SNAPSHOT_RATE) counts as that minimum.
+    /// A value below [`MIN_SNAPSHOT_RATE`](crate::storage::MIN_SNAPSHOT_RATE) counts as that minimum.
     ///
     /// Without a limit a snapshot uses the bandwidth that other traffic leaves: its separate connection slows down
     /// as soon as a queue builds up anywhere on the path. Set a limit where congestion control does not help: on a

@@ -32,20 +32,16 @@ mod wire;
 
 pub use builder::RaftBuilder;
 pub use node::RaftNode;
-pub use rivven_raft_client::{Client, ConnectError};
 pub use rivven_raft_client::{
     ApplyCtx, Consistency, InitializeError, MAX_COMMAND_BYTES, ProposeError, RaftConfig, Read, ReadError,
     StartError, StateMachine,
 };
+pub use rivven_raft_client::{Client, ConnectError};
 pub use rivven_transport_rpc::Outcome;
 pub use rivven_types::{NodeId, PeerAddr};
 pub use status::{RaftStatus, Role};
 
-// Released programs name these items at the root. Without `no_inline`, the first page would list them all.
-#[doc(no_inline)]
-pub use self::{
-    features::*, keys::*, membership::*, monitoring::*, recovery::*, sessions::*, storage::*, wiring::*,
-};
+pub use self::{recovery::Backup, storage::NodeDir, wiring::Fabric};
 
 /// The key-value store that a node runs unless it is given a [`StateMachine`], with its transactions, leases and watches.
 pub mod keys {
@@ -64,11 +60,11 @@ pub mod keys {
 /// Sessions, by which a repeated proposal is applied once, and the limits of clients.
 pub mod sessions {
     pub use crate::core::tick::TICK_INTERVAL;
-    pub use rivven_raft_client::{ProposalId, ProposeOptions, Session};
     pub use rivven_raft_client::{
         CLIENT_SESSIONS, ClientLimits, MAX_KEPT_REPLY_BYTES, MAX_SESSION_REPLY_BYTES, MAX_SESSION_TTL_MS,
         MAX_SESSIONS, MIN_SESSION_TTL_MS, RESERVED_SESSIONS, SESSION_WINDOW, SessionId,
     };
+    pub use rivven_raft_client::{ProposalId, ProposeOptions, Session};
     pub use rivven_transport_rpc::identity::Role as CallerRole;
 }
 

@@ -87,7 +87,7 @@ const REACH_TIMEOUT: Duration = Duration::from_millis(200);
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use rivven_raft::{Consistency, KvCommand, RaftConfig, RaftNode};
+/// use rivven_raft::{Consistency, keys::KvCommand, RaftConfig, RaftNode};
 ///
 /// // Three nodes of one process. Nothing is durable without a data directory.
 /// let mut nodes = Vec::new();

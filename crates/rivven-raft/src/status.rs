@@ -91,7 +91,7 @@ pub struct RaftStatus {
     /// Reason why the newest snapshot could not be written. The log grows meanwhile, and the node retries by
     /// itself.
     pub snapshot_failure: Option<String>,
-    /// Difference between this replica and others, if there is any; see [`Digest`](crate::Digest). Compared every
+    /// Difference between this replica and others, if there is any; see [`Digest`](crate::monitoring::Digest). Compared every
     /// 10 s. A node that differs from a majority of the voters stops; this field warns earlier, and also of other
     /// differences.
     pub divergence: Option<String>,

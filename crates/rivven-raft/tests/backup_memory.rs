@@ -16,7 +16,9 @@ use common::{
     *,
 };
 use rivven_raft::{
-    Consistency, Fabric, KvCommand, KvStore, NodeDir, RaftBuilder, RaftConfig, RaftNode, verify_backup,
+    Consistency, Fabric, NodeDir, RaftBuilder, RaftConfig, RaftNode,
+    keys::{KvCommand, KvStore},
+    recovery::verify_backup,
 };
 use tokio::{sync::Mutex, time::Instant};
 
@@ -113,7 +115,7 @@ async fn restore(values: u64, file: &Path, root: &Path) {
     let node = builder(open_of(&root.join("new"), NEW, 1)).start().await.unwrap();
     node.wait_for_leader(WAIT).await.unwrap();
     let read = node.read(Consistency::Linearizable, |kv| {
-        let whole = |(at, (key, entry)): (u64, (&str, &rivven_raft::KvEntry))| {
+        let whole = |(at, (key, entry)): (u64, (&str, &rivven_raft::keys::KvEntry))| {
             let byte = u8::try_from(at % 251).unwrap();
             key == format!("{at:06}")
                 && entry.value.len() == VALUE_BYTES

@@ -10,7 +10,10 @@
 use std::io::{self, Write};
 
 use bytes::Bytes;
-use rivven_raft::{ApplyCtx, KvCommand, KvStore, StateMachine};
+use rivven_raft::{
+    ApplyCtx, StateMachine,
+    keys::{KvCommand, KvStore},
+};
 
 const KEYS: u64 = 65_536;
 const VALUE_BYTES: usize = 4 << 10;

@@ -11,7 +11,7 @@ use std::{
 
 use rivven_cluster::Profile;
 use rivven_disk::SimulatedFiles;
-use rivven_raft::MemoryNetwork;
+use rivven_raft::wiring::MemoryNetwork;
 use rivven_types::{NodeId, internal::lock};
 
 use self::panics::Panics;

@@ -88,7 +88,7 @@ impl<T> Host<T> {
         self.0.config()
     }
 
-    /// Steps the wall clock of the machine, [`unix_ms`](rivven_cluster::unix_ms), to this many milliseconds ahead of the
+    /// Steps the wall clock of the machine, [`unix_ms`](rivven_cluster::monitoring::unix_ms), to this many milliseconds ahead of the
     /// true time, or behind it.
     pub fn set_clock_offset_ms(&self, offset: i64) {
         self.0.set_clock_offset_ms(offset);

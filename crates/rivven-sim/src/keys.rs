@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster::{Client, Consistency, Outcome, SessionId, WriteError};
+use rivven_cluster::{Client, Consistency, Outcome, WriteError, keys::SessionId};
 use tokio::time::sleep;
 
 use crate::{

@@ -2,7 +2,7 @@
 //! code on simulated machines, in simulated time, with faults.
 //!
 //! ```no_run
-//! use rivven_cluster::{Cluster, MetadataOnly};
+//! use rivven_cluster::{Cluster, duties::MetadataOnly};
 //! use rivven_sim::Faults;
 //! use std::time::Duration;
 //!

@@ -16,7 +16,8 @@ use std::{
 };
 
 use rivven_cluster::{
-    Cluster, ClusterConfig, Lead, Profile, Renewal,
+    Cluster, ClusterConfig, Lead, Profile,
+    configuration::Renewal,
     offline::{self, OfflineError},
     simulation::{self, Observed},
 };

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use rivven_cluster::ClusterConfig;
-use rivven_raft::TaskGroup;
+use rivven_raft::wiring::TaskGroup;
 use rivven_types::NodeId;
 use tokio::task::JoinHandle;
 

@@ -7,7 +7,10 @@ mod writes;
 use std::{fmt::Display, time::Duration};
 
 use futures_util::future::join_all;
-use rivven_cluster::{Client, ClusterHealth, HealthState, PartitionMap, Topic};
+use rivven_cluster::{
+    Client, ClusterHealth, HealthState,
+    topics::{PartitionMap, Topic},
+};
 use tokio::time::{Instant, sleep};
 
 use self::{

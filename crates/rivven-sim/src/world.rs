@@ -12,7 +12,7 @@ use std::{
 
 use rivven_cluster::{Client, Profile, identity, simulation};
 use rivven_disk::SimulatedFiles;
-use rivven_raft::{MemoryNetwork, TaskGroup};
+use rivven_raft::wiring::{MemoryNetwork, TaskGroup};
 use rivven_transport::{LinkProfile, LocalIdentity, Router, identity::Role};
 use rivven_types::{BootEpoch, ClusterId, InstanceId, internal::lock};
 use tokio::{

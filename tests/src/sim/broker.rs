@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster::{Client, Cluster, NodeId, Profile, Topic, TopicSpec};
+use rivven_cluster::{Client, Cluster, NodeId, Profile, TopicSpec, topics::Topic};
 use rivven_log::{Log, LogClient, LogObserver, LogOptions, SegmentStore};
 use rivven_sim::{Fault, Faults, Host, Node, World};
 use rivven_transport::LinkProfile;

@@ -7,8 +7,9 @@ use std::{
 };
 
 use rivven_raft::{
-    Consistency, KvCommand, KvCompare, KvEntry, KvOp, KvOpResult, KvResponse, KvStore, KvTxn, Outcome,
-    ProposalId, ProposeError, ProposeOptions, SessionId,
+    Consistency, Outcome, ProposeError,
+    keys::{KvCommand, KvCompare, KvEntry, KvOp, KvOpResult, KvResponse, KvStore, KvTxn},
+    sessions::{ProposalId, ProposeOptions, SessionId},
 };
 use tokio::time::{Instant, sleep, timeout};
 

@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use rivven_raft::{MemoryNetwork, NodeId, Role, TaskGroup};
+use rivven_raft::{
+    NodeId, Role,
+    wiring::{MemoryNetwork, TaskGroup},
+};
 use rivven_sim::internal::{Computer, Site};
 use rivven_transport::LinkProfile;
 use tokio::time::{Instant, sleep};

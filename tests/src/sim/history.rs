@@ -6,7 +6,7 @@ mod lasting;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rivven_raft::{Consistency, KvResponse};
+use rivven_raft::{Consistency, keys::KvResponse};
 
 use self::answers::{brief, interpret};
 pub use self::lasting::{Fate, Lasting};

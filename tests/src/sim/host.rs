@@ -10,7 +10,12 @@ use std::{
     time::Duration,
 };
 
-use rivven_raft::{KvStore, MemoryNetwork, NodeId, RaftNode, Replace, TaskGroup};
+use rivven_raft::{
+    NodeId, RaftNode,
+    keys::KvStore,
+    membership::Replace,
+    wiring::{MemoryNetwork, TaskGroup},
+};
 use rivven_sim::internal::{Boot, Computer, System};
 use rivven_transport::{LinkProfile, Transport};
 

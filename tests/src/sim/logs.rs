@@ -3,7 +3,10 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use rivven_raft::{LogPosition, NodeId, OfflineError, verify_log};
+use rivven_raft::{
+    NodeId,
+    recovery::{LogPosition, OfflineError, verify_log},
+};
 
 /// Entries of all logs that were read, and the committed ones.
 #[derive(Debug, Default)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_raft::{MemberChange, MemberOptions, MembershipView};
+use rivven_raft::membership::{MemberChange, MemberOptions, MembershipView};
 use tokio::time::{Instant, sleep};
 
 use super::{cluster::Cluster, faults::Faults, host::Host};

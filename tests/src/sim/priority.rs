@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_raft::{DEFAULT_PRIORITY, MAX_PRIORITY, NodeId};
+use rivven_raft::{
+    NodeId,
+    membership::{DEFAULT_PRIORITY, MAX_PRIORITY},
+};
 use tokio::time::sleep;
 
 use super::{Chance, cluster::Cluster, run::CONVERGE_TIME};

@@ -7,7 +7,9 @@ use std::{
     time::Duration,
 };
 
-use rivven_raft::{Consistency, DiskStats, KvStore, MemoryNetwork, Replace};
+use rivven_raft::{
+    Consistency, keys::KvStore, membership::Replace, storage::DiskStats, wiring::MemoryNetwork,
+};
 use rivven_transport::{LinkProfile, MemoryStats};
 use tokio::{runtime::Builder, time::Instant};
 

@@ -10,7 +10,7 @@ mod stage;
 
 use std::{future::Future, pin::Pin, time::Duration};
 
-use rivven_raft::Replace;
+use rivven_raft::membership::Replace;
 use rivven_transport::LinkProfile;
 use tokio::time::{Instant, sleep};
 

@@ -9,7 +9,7 @@ mod ticker;
 use std::{path::Path, sync::Arc, time::Duration};
 
 use rivven_cluster::{
-    Cluster, ClusterConfig, Lifecycle, Lock, SingletonRun, identity::Roles, shards::OwnerMethod,
+    Cluster, ClusterConfig, Lock, SingletonRun, identity::Roles, lifecycle::Lifecycle, shards::OwnerMethod,
     transport::methods,
 };
 use rivven_consumer::{BatchConsumer, ConsumerOptions, Event};

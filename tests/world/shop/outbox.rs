@@ -7,9 +7,11 @@ use std::{
 };
 
 use rivven_cluster::{
-    Lifecycle, NodeStatus, WeakCluster,
+    WeakCluster,
     identity::Roles,
+    lifecycle::Lifecycle,
     services::{Service, ServiceFuture, ServiceNode, ServiceReport},
+    topics::NodeStatus,
     transport::{CallCtx, methods},
 };
 use tokio::{sync::Notify, time::sleep};

@@ -77,7 +77,7 @@ impl State for Ticker {
 pub(super) async fn announce(journal: Journal, at: SystemTime, run: EffectRun) -> Result<Command, BoxError> {
     let tick = Part::Timers.item(0, run.id);
     // By the clock of the state, which a simulation does not share with the journal. Only the distances count.
-    let late = SystemTime::UNIX_EPOCH + Duration::from_millis(rivven_cluster::unix_ms());
+    let late = SystemTime::UNIX_EPOCH + Duration::from_millis(rivven_cluster::monitoring::unix_ms());
     let at = journal
         .now()
         .saturating_sub(late.duration_since(at).unwrap_or_default());

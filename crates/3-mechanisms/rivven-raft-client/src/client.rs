@@ -10,14 +10,14 @@ mod watches;
 
 use std::{collections::BTreeMap, fmt, marker::PhantomData, pin::pin, sync::Arc, time::Duration};
 
-use bytes::Bytes;
-use futures_util::FutureExt;
 use crate::{
     Consistency, ProposeError, Read, ReadError, StateMachine,
     error::not_leader,
     limits::ProposalLimits,
     wire::{ProposeResponse, WireQuery, WireWait},
 };
+use bytes::Bytes;
+use futures_util::FutureExt;
 use rivven_transport_rpc::{
     CallCtx, CallError, Method, Outcome, TaskGroup, Transport,
     internal::{FailedAttempts, TransportParts as _},
@@ -66,7 +66,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// ```no_run
 /// # async fn run(transport: rivven_transport::Transport) -> Result<(), Box<dyn std::error::Error>> {
 /// use std::time::Duration;
-/// use rivven_raft::{Client, Consistency, KvCommand, KvStore};
+/// use rivven_raft::{Client, Consistency, keys::{KvCommand, KvStore}};
 ///
 /// let seeds = ["node1:9093".parse()?, "node2:9093".parse()?];
 /// let client = Client::<KvStore>::connect(transport, &seeds, Duration::from_secs(5)).await?;

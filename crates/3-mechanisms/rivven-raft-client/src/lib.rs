@@ -20,8 +20,6 @@ pub mod watch;
 pub mod wire;
 
 pub use client::{Client, ConnectError, KvClientWatch};
-pub use session::Session;
-pub use submit::proposal::{ProposalId, ProposeOptions};
 pub use command::MAX_COMMAND_BYTES;
 pub use config::RaftConfig;
 pub use consistency::{Consistency, Read};
@@ -31,6 +29,8 @@ pub use error::{
 };
 pub use machine::{ApplyCtx, CLIENT_SESSIONS, ClientLimits, StateMachine, numbering::REFOUNDING_GAP};
 pub use observer::{CommandObserver, ObservedCommand, ObservedResult, OwnChange};
+pub use session::Session;
+pub use submit::proposal::{ProposalId, ProposeOptions};
 pub use system::membership::{
     DEFAULT_PRIORITY, JoinRequest, MAX_MEMBERS, MAX_MEMBERSHIP_EVENTS, MAX_PRIORITY, MemberChange,
     MemberInfo, MemberRefusal, MemberRole, MemberStanding, MemberStep, MembershipEvent, MembershipEventKind,

@@ -10,11 +10,11 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{FutureExt, future::BoxFuture};
 use crate::{
     ProposeError, SESSION_WINDOW, SessionId, StateMachine,
     system::{SystemCommand, SystemResponse},
 };
+use futures_util::{FutureExt, future::BoxFuture};
 use rivven_transport_rpc::Outcome;
 use rivven_types::internal::lock;
 use tokio::{sync::Notify, time::Instant};
@@ -36,7 +36,7 @@ const OPEN_ATTEMPTS: u32 = 4;
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::time::Duration;
-/// use rivven_raft::{Fabric, KvCommand, KvStore, RaftConfig, RaftNode};
+/// use rivven_raft::{Fabric, keys::{KvCommand, KvStore}, RaftConfig, RaftNode};
 ///
 /// let config = RaftConfig {
 ///     node_id: 1,

@@ -6,12 +6,6 @@ pub mod proposal;
 
 use std::{pin::pin, time::Duration};
 
-use bytes::Bytes;
-use futures_util::{
-    FutureExt,
-    future::{BoxFuture, Either, select},
-};
-use rivven_kv::Refusal;
 use crate::{
     ProposeError, StateMachine,
     command::Sender,
@@ -20,6 +14,12 @@ use crate::{
     system::{SystemCommand, SystemResponse},
     wire::{ProposeMany, ProposeResponse},
 };
+use bytes::Bytes;
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, Either, select},
+};
+use rivven_kv::Refusal;
 use rivven_transport_rpc::{CallError, Outcome};
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep};

@@ -6,10 +6,10 @@ mod watch;
 use std::{future::Future, time::Duration};
 
 use rivven_cluster_client::WriteError;
-use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_cluster_metadata::{
     API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, api_tokens::ApiTokenCommand, published::Published,
 };
+use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_transport::{
     EntropyError,
     identity::{Access, ApiSecret},

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
+use rivven_cluster_metadata::published::Published;
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{
     ProblemKind, RotateError, StartError, audit::own::OwnEntries as _, catalogue::Problems, context::Context,
     error::discard_damaged, raft_handle::RaftHandle,
 };
-use rivven_cluster_metadata::published::Published;
 use rivven_partition::{Liveness, NodeStatus, PartitionState};
 use rivven_raft::{Consistency, RaftNode, Role};
 use rivven_transport::{

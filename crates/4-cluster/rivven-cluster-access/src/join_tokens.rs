@@ -12,10 +12,10 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_cluster_client::WriteError;
+use rivven_cluster_metadata::{join_tokens::TokenCommand, published::Published};
 use rivven_cluster_runtime::{
     ProblemKind, audit::own::OwnEntries as _, certificates, context::Context, raft_handle::RaftHandle,
 };
-use rivven_cluster_metadata::{join_tokens::TokenCommand, published::Published};
 use rivven_transport::{
     CallCtx, Rejection, Router, TaskGroup,
     datagram::GossipKey,

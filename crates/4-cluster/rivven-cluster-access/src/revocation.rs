@@ -5,13 +5,13 @@ mod watch;
 use std::{collections::BTreeMap, time::Duration};
 
 use rivven_cluster_client::WriteError;
-use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_cluster_metadata::{
     Revocation, Revoke, RevokeRefusal,
     certificates::{CertificateCommand, CertificateRegistry, checked},
     published::Published,
 };
-use rivven_raft::{RIVVEN_FEATURE, Refusal};
+use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
+use rivven_raft::{features::RIVVEN_FEATURE, keys::Refusal};
 use rivven_transport::identity::{CertificateRecord, Holder, KeyHash, NodeIdentity, Subject};
 use rivven_transport_rpc::internal::now_s;
 use rivven_types::NodeId;

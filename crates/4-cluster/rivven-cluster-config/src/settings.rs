@@ -13,7 +13,7 @@ use std::{
 };
 
 use rivven_partition::NORMAL_WEIGHT;
-use rivven_raft::{DEFAULT_PRIORITY, MemberRole, Replace};
+use rivven_raft::membership::{DEFAULT_PRIORITY, MemberRole, Replace};
 use rivven_transport::{Provider, identity::SanTemplate};
 use rivven_types::{NodeId, PeerAddr};
 
@@ -42,7 +42,7 @@ const DEFAULT_GOSSIP_PORT: u16 = 7946;
 /// config.apply_env([("RIVVEN_CLUSTER__RAFT__ELECTION_TIMEOUT_MIN_MS", "200")])?;
 /// config.validate()?;
 /// assert_eq!(config.effective().raft.election_timeout_max_ms, Some(400));
-/// # Ok::<(), rivven_cluster::ConfigError>(())
+/// # Ok::<(), rivven_cluster::configuration::ConfigError>(())
 /// ```
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClusterConfig {

@@ -4,7 +4,7 @@ mod remedies;
 
 use std::{fs, path::Path};
 
-use rivven_raft::{MemberRole, Replace};
+use rivven_raft::membership::{MemberRole, Replace};
 
 use crate::{ClusterConfig, ConfigError, Renewal, TlsSection, load::*, validate::CheckedConfig};
 
@@ -260,7 +260,7 @@ fn the_environment_overrides_the_file_and_its_mistakes_are_named() {
 
     assert_eq!(
         CheckedConfig::of(&config).unwrap().max_snapshot_rate,
-        Some(rivven_raft::MIN_SNAPSHOT_RATE)
+        Some(rivven_raft::storage::MIN_SNAPSHOT_RATE)
     );
 
     let before = config.clone();

@@ -10,7 +10,10 @@ use std::{
 };
 
 use rivven_partition::{MAX_ENDPOINT_NAME_LEN, MAX_ENDPOINTS, MAX_REPLICATION_FACTOR, MAX_WEIGHT};
-use rivven_raft::{MAX_PRIORITY, MIN_SNAPSHOT_RATE, MemberRole, Replace};
+use rivven_raft::{
+    membership::{MAX_PRIORITY, MemberRole, Replace},
+    storage::MIN_SNAPSHOT_RATE,
+};
 use rivven_transport::{
     Provider, ProviderError,
     identity::{SanTemplate, SanTemplateError},

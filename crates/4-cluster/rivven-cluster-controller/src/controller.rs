@@ -14,11 +14,11 @@ use std::{
     time::Duration,
 };
 
+use rivven_cluster_metadata::published::Published;
 use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, status::Stage};
-use rivven_cluster_metadata::published::Published;
 use rivven_partition::{Liveness, NodeStatus, PartitionCommand, PartitionState, Policy, Reconciler};
-use rivven_raft::{Consistency, RIVVEN_FEATURE, RaftNode, Role};
+use rivven_raft::{Consistency, RaftNode, Role, features::RIVVEN_FEATURE};
 use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
 use tokio::time::Instant;

@@ -13,11 +13,14 @@ mod status;
 use std::{collections::BTreeSet, time::Duration};
 
 use rivven_cluster_client::WriteError;
+use rivven_cluster_metadata::{machine::ClusterState, published::Published};
 use rivven_cluster_peers::{hand_over::Reason, peers::Peers};
 use rivven_cluster_runtime::{TransferError, context::Context, raft_handle::RaftHandle};
-use rivven_cluster_metadata::{machine::ClusterState, published::Published};
 use rivven_partition::{NodeStatus, PartitionCommand, PartitionError, PartitionMap};
-use rivven_raft::{MemberInfo, MemberStanding, Outcome};
+use rivven_raft::{
+    Outcome,
+    membership::{MemberInfo, MemberStanding},
+};
 use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
 use tokio::time::{Instant, timeout_at};

@@ -17,9 +17,9 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
+use rivven_cluster_metadata::published::Published;
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, status::Stage};
-use rivven_cluster_metadata::published::Published;
 use rivven_partition::{LeaderEpoch, Start, TopicName};
 use rivven_transport::TaskGroup;
 use rivven_types::{NodeId, PeerAddr};

@@ -11,9 +11,9 @@ use std::{
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster_client::{LeaderError, PartitionLeader, WriteError, requester::leader_in};
+use rivven_cluster_metadata::published::Published;
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
-use rivven_cluster_metadata::published::Published;
 use rivven_partition::{
     Applied, Changes, Compacted, NodeStatus, PartitionCommand, PartitionError, PartitionMap, PartitionState,
     Topic, TopicId, TopicSpec, place_with, with_room,

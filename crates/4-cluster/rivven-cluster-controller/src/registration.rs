@@ -3,11 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use rivven_cluster_client::WriteError;
+use rivven_cluster_metadata::published::Published;
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{
     AuditEntry, AuditOutcome, ProblemKind, context::Context, members::may_register, raft_handle::RaftHandle,
 };
-use rivven_cluster_metadata::published::Published;
 use rivven_partition::{Applied, InSyncRule, NodeAddrs, PartitionCommand, PartitionError, Registration};
 
 use crate::data_plane::restart::Restart;

@@ -9,9 +9,9 @@
 use std::time::Duration;
 
 use rivven_cluster_client::kv::Guards;
+use rivven_cluster_metadata::machine::ClusterState;
 use rivven_cluster_peers::{hand_over::Reason, peers::Peers};
 use rivven_cluster_runtime::context::Context;
-use rivven_cluster_metadata::machine::ClusterState;
 use rivven_raft::{RaftNode, Role, internal::ClusterHooks as _};
 use rivven_transport::Lifecycle;
 use rivven_transport_rpc::internal::Phases as _;

@@ -25,10 +25,13 @@ use rivven_cluster_client::{
     Kv, LockError, LockLost, ReadError, Swap,
     kv::{Held, Holder, check_name},
 };
-use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, status::Stage};
 use rivven_cluster_metadata::published::Published;
+use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, status::Stage};
 use rivven_partition::PartitionMap;
-use rivven_raft::{Consistency, KeyRange, KvEntry, KvStore, KvUpdate, WatchFrom};
+use rivven_raft::{
+    Consistency,
+    keys::{KeyRange, KvEntry, KvStore, KvUpdate, WatchFrom},
+};
 use rivven_transport::{TaskGroup, Work};
 use rivven_types::NodeId;
 use tokio::{

@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use rivven_cluster_metadata::{machine::ClusterState, published::Published};
 use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{
     BackupStatus, ClusterStatus, HealthState, Phase, Problem, ProblemKind,
@@ -21,7 +22,6 @@ use rivven_cluster_runtime::{
     raft_handle::RaftHandle,
     status::Stage,
 };
-use rivven_cluster_metadata::{machine::ClusterState, published::Published};
 use rivven_partition::{NodeStatus, PartitionState};
 use rivven_raft::{RaftNode, RaftStatus};
 use rivven_transport::{PeerStatus, gossip_keys::KeyRingStore};

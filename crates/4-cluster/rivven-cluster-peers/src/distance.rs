@@ -14,8 +14,8 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
-use rivven_cluster_runtime::{ProblemKind, context::Context};
 use rivven_cluster_metadata::machine::ClusterState;
+use rivven_cluster_runtime::{ProblemKind, context::Context};
 use rivven_raft::RaftNode;
 use rivven_transport::{CallCtx, PeerStatus, methods};
 use rivven_transport_rpc::internal::TransportParts as _;

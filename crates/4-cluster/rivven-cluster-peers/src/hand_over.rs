@@ -108,13 +108,13 @@ impl Peers {
 
     /// Waits until this node has no connection to the node `to`. Then returns the error that aborts the leadership
     /// transfer to that node.
-    async fn disconnected(&self, to: NodeId) -> rivven_raft::TransferError {
+    async fn disconnected(&self, to: NodeId) -> rivven_raft::membership::TransferError {
         let begun = Instant::now();
         loop {
             self.context.pause(CHECK_INTERVAL).await;
             if self.context.transport.status(to) != PeerStatus::Up {
                 let waited = begun.elapsed();
-                return rivven_raft::TransferError::Timeout { to, waited };
+                return rivven_raft::membership::TransferError::Timeout { to, waited };
             }
         }
     }

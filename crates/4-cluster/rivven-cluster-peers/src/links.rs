@@ -4,8 +4,8 @@
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use rivven_cluster_runtime::members::MAX_CALLING_MEMBERS;
 use rivven_cluster_metadata::published::Published;
+use rivven_cluster_runtime::members::MAX_CALLING_MEMBERS;
 use rivven_partition::{NodeStatus, Start};
 use rivven_transport::{CallCtx, CallError, PeerStatus, Rejection, Router, methods};
 use rivven_types::NodeId;

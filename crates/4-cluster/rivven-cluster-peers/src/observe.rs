@@ -7,8 +7,8 @@ mod survey;
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_cluster_runtime::{ProblemKind, founding::Founders};
 use rivven_cluster_metadata::machine::ClusterState;
+use rivven_cluster_runtime::{ProblemKind, founding::Founders};
 use rivven_raft::RaftNode;
 use rivven_transport::{Router, TaskGroup, Transport};
 use rivven_transport_rpc::internal::TransportParts as _;

@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_cluster_metadata::published::Published;
+use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_partition::{Liveness, NodeStatus, PartitionMap, PartitionState};
 use rivven_raft::RaftStatus;
 use rivven_transport::PeerStatus;

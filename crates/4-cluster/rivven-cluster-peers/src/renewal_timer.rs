@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_raft::{Leadership, RaftWatch};
+use rivven_raft::monitoring::{Leadership, RaftWatch};
 use tokio::time::{Instant, sleep_until};
 
 /// Pause before the quick retry of a failed renewal.

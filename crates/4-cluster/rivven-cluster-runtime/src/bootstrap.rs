@@ -8,7 +8,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use rivven_cluster_metadata::machine::ClusterState;
-use rivven_raft::{FinalizeError, InitializeError, RIVVEN_FEATURE, RIVVEN_LEVEL, RaftNode};
+use rivven_raft::{
+    InitializeError, RaftNode,
+    features::{FinalizeError, RIVVEN_FEATURE, RIVVEN_LEVEL},
+};
 use rivven_transport::{CallCtx, CallError, Transport, random_bytes};
 use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::{NodeId, internal::Backoff};

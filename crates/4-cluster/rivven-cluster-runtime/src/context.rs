@@ -213,8 +213,8 @@ impl Context {
     }
 
     /// Space that services must leave to the Raft log.
-    pub fn disk_reserve(&self) -> rivven_raft::DiskReserve {
-        rivven_raft::DiskReserve::of(&self.config.data_dir).with_log_in(self.log_dir())
+    pub fn disk_reserve(&self) -> rivven_raft::storage::DiskReserve {
+        rivven_raft::storage::DiskReserve::of(&self.config.data_dir).with_log_in(self.log_dir())
     }
 
     /// Whether the node runs or stops at present.

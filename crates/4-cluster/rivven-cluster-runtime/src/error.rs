@@ -51,7 +51,7 @@ pub enum StartError {
     Entropy(#[from] EntropyError),
     /// The data directory is in use, belongs to another node, or is not writable.
     #[error(transparent)]
-    DataDir(#[from] rivven_raft::NodeDirError),
+    DataDir(#[from] rivven_raft::storage::NodeDirError),
     /// The secret of the QUIC endpoint cannot be read or written. Removing its file is harmless.
     #[error(transparent)]
     QuicKeys(#[from] rivven_transport::QuicKeysError),
@@ -178,7 +178,7 @@ pub enum TransferError {
     },
     /// Raft refused or failed to transfer leadership.
     #[error(transparent)]
-    Raft(#[from] rivven_raft::TransferError),
+    Raft(#[from] rivven_raft::membership::TransferError),
 }
 
 impl TransferError {

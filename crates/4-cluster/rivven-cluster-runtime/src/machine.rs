@@ -1,6 +1,6 @@
 //! [`Machine`]: simulated machine that a node runs on.
 
-use rivven_raft::SimulatedDisk;
+use rivven_raft::storage::SimulatedDisk;
 use rivven_transport::{MemoryNetwork, TaskGroup};
 
 /// Simulated machine of a node: its network, disk, tasks and clock.

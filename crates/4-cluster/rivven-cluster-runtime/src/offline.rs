@@ -9,8 +9,10 @@ use std::{
 use rivven_cluster_config::{ClusterConfig, settings::AuditConfig, validate::CheckedConfig};
 use rivven_cluster_metadata::machine::ClusterState;
 use rivven_raft::{
-    BackupReport, BackupSignature, DirCheck, KvStore, NodeDir, PartialDir, RecoveryPlan, Refounding,
-    verify_backup,
+    NodeDir,
+    keys::KvStore,
+    recovery::{BackupReport, BackupSignature, DirCheck, RecoveryPlan, Refounding, verify_backup},
+    storage::PartialDir,
 };
 use rivven_transport::{
     LocalIdentity, Provider,
@@ -45,7 +47,7 @@ pub enum OfflineError {
     Setup(#[from] StartError),
     /// The backup, the log or the snapshots are unusable.
     #[error(transparent)]
-    Raft(#[from] rivven_raft::OfflineError),
+    Raft(#[from] rivven_raft::recovery::OfflineError),
     /// The authority to check a backup with cannot be read. Name the `ca.pem` of the cluster that the backup is from.
     #[error(
         "cannot read the authority that the backup is to be checked with: {cause}; give `--ca` with the ca.pem of the \
@@ -98,8 +100,8 @@ impl OfflineError {
     }
 }
 
-impl From<rivven_raft::NodeDirError> for OfflineError {
-    fn from(error: rivven_raft::NodeDirError) -> Self {
+impl From<rivven_raft::storage::NodeDirError> for OfflineError {
+    fn from(error: rivven_raft::storage::NodeDirError) -> Self {
         Self::Raft(error.into())
     }
 }
@@ -203,7 +205,7 @@ pub fn read_backup(backup: &Path) -> Result<BackupContent, OfflineError> {
 /// The backup is damaged, not signed, or signed by somebody else; or `ca` is unusable.
 pub fn verify_backup_from(backup: &Path, ca: &Path) -> Result<BackupReport, OfflineError> {
     let authorities = authorities(ca, &Provider::default())?;
-    Ok(rivven_raft::verify_backup_from(backup, &authorities)?)
+    Ok(rivven_raft::recovery::verify_backup_from(backup, &authorities)?)
 }
 
 fn authorities(ca: &Path, provider: &Provider) -> Result<Authorities, OfflineError> {
@@ -256,7 +258,7 @@ fn verify_for(
     let ca = ca.or(is_in_place.then_some(&config.tls_dir));
     let authorities = ca.map(|ca| authorities(ca, &config.provider)).transpose()?;
     let verified = match &authorities {
-        Some(authorities) => rivven_raft::verify_backup_from(backup, authorities),
+        Some(authorities) => rivven_raft::recovery::verify_backup_from(backup, authorities),
         None => verify_backup(backup),
     };
     let of_backup = match &verified {
@@ -274,7 +276,7 @@ fn verify_for(
         }
         Some(cluster) if !is_in_place && cluster == of_backup => {
             let path = backup.to_owned();
-            Err(rivven_raft::OfflineError::SameCluster { path, cluster }.into())
+            Err(rivven_raft::recovery::OfflineError::SameCluster { path, cluster }.into())
         }
         Some(_) | None => Ok((verified?, authorities)),
     }
@@ -326,7 +328,7 @@ async fn restore_into(
     (backup, authorities): (&Path, Option<&Authorities>),
     is_in_place: bool,
 ) -> Result<Refounding, OfflineError> {
-    let founder = rivven_raft::RestoreAs {
+    let founder = rivven_raft::recovery::RestoreAs {
         addr: addr.clone(),
         features: BTreeMap::new(),
         at_ms: unix_ms(),
@@ -336,9 +338,10 @@ async fn restore_into(
             rivven_raft::internal::restore_in_place::<ClusterState>(backup, authorities, dir, founder).await?
         }
         Some(authorities) => {
-            rivven_raft::restore_backup_from::<ClusterState>(backup, authorities, dir, founder).await?
+            rivven_raft::recovery::restore_backup_from::<ClusterState>(backup, authorities, dir, founder)
+                .await?
         }
-        None => rivven_raft::restore_backup::<ClusterState>(backup, dir, founder).await?,
+        None => rivven_raft::recovery::restore_backup::<ClusterState>(backup, dir, founder).await?,
     };
     found(dir, FOUNDING_FILE, addr, None)?;
     Ok(refounding)
@@ -366,7 +369,7 @@ pub fn order_founding(data_dir: &Path) -> Result<(), OfflineError> {
 pub fn check(data_dir: &Path) -> Result<DirCheck, OfflineError> {
     let dir = NodeDir::open_existing(data_dir)?;
     file::read(&data_dir.join(FOUNDING_FILE), &local(&dir))?;
-    Ok(rivven_raft::check_dir(&dir)?)
+    Ok(rivven_raft::recovery::check_dir(&dir)?)
 }
 
 /// Plans a recovery of the node in `data_dir`. Changes nothing. Blocks.
@@ -383,9 +386,9 @@ fn plan(dir: &NodeDir) -> Result<RecoveryPlan, OfflineError> {
     let founding = file::read(&dir.path().join(FOUNDING_FILE), &local(dir))?;
     // A node creates its log when it gets a founding, so this one has not lost it.
     if founding.is_none() && matches!(rivven_disk::exists(&dir.log_path()), Ok(false)) {
-        return Err(rivven_raft::OfflineError::NoMember { node: dir.node() }.into());
+        return Err(rivven_raft::recovery::OfflineError::NoMember { node: dir.node() }.into());
     }
-    Ok(rivven_raft::plan_recovery(dir)?)
+    Ok(rivven_raft::recovery::plan_recovery(dir)?)
 }
 
 /// Recovers a cluster that has **permanently** lost a majority of its voters: makes the node in `data_dir` its only
@@ -420,11 +423,11 @@ async fn recover_audited(data_dir: &Path, audit: AuditConfig) -> Result<Recovere
     let before = file::read(&data_dir.join(FOUNDING_FILE), &local(&dir))?;
     let own = plan.members.iter().find(|member| member.node == plan.node);
     let addr = own.map(|own| own.addr.clone());
-    let addr = addr.ok_or(rivven_raft::OfflineError::NoMember { node: plan.node })?;
+    let addr = addr.ok_or(rivven_raft::recovery::OfflineError::NoMember { node: plan.node })?;
     // A recovered node must not keep the founding of the members that it gave up, and a node that is not recovered must
     // not change its founding. So the new founding is written before the log is changed, and takes effect after.
     let founding = found(&dir, NEXT_FILE, addr, before.as_ref())?;
-    let refounding = rivven_raft::recover(&dir, unix_ms()).await?;
+    let refounding = rivven_raft::recovery::recover(&dir, unix_ms()).await?;
     finish_recovery(&dir)?;
     tracing::warn!(
         target: LOG_TARGET,
@@ -466,9 +469,9 @@ pub fn finish_recovery(dir: &NodeDir) -> Result<(), StartError> {
     if !rivven_disk::exists(&next).map_err(failed)? {
         return Ok(());
     }
-    let settled = match rivven_raft::plan_recovery(dir) {
+    let settled = match rivven_raft::recovery::plan_recovery(dir) {
         // This node is the only voter in the log, so the log was changed.
-        Err(rivven_raft::OfflineError::NotNeeded { .. }) => {
+        Err(rivven_raft::recovery::OfflineError::NotNeeded { .. }) => {
             starts::reset(dir.path()).and_then(|()| file::rename(&next, &path))
         }
         Ok(_) => file::remove(&next),

@@ -6,7 +6,11 @@ pub mod memory;
 
 use rivven_cluster_metadata::{machine::kv_quotas, published::Published};
 use rivven_partition::Quotas;
-use rivven_raft::{KvUse, MAX_SESSIONS, RESERVED_SESSIONS, RaftNode};
+use rivven_raft::{
+    RaftNode,
+    keys::KvUse,
+    sessions::{MAX_SESSIONS, RESERVED_SESSIONS},
+};
 
 use crate::raft_handle::RaftHandle;
 

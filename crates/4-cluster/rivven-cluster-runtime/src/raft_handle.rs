@@ -15,7 +15,7 @@ use rivven_cluster_metadata::{
     states::StateChange,
 };
 use rivven_partition::{Applied, PartitionCommand, ReplicaCommand};
-use rivven_raft::{Consistency, ProposeOptions, RIVVEN_FEATURE, RaftNode, Read, Role};
+use rivven_raft::{Consistency, RaftNode, Read, Role, features::RIVVEN_FEATURE, sessions::ProposeOptions};
 use rivven_transport::join::TokenRefusal;
 use rivven_types::{InstanceId, NodeId};
 use tokio::sync::SetOnce;

@@ -11,7 +11,8 @@ use hyper::{
     header::{AUTHORIZATION, HeaderName, HeaderValue, WWW_AUTHENTICATE},
 };
 use rivven_cluster::{
-    AnonymousAccess, PresentedToken,
+    AnonymousAccess,
+    access::PresentedToken,
     identity::{Access, ApiSecret, Principal, Rights},
 };
 use tokio::time::{Instant, sleep};

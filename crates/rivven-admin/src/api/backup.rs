@@ -1,6 +1,6 @@
 //! Result of the scheduled backups of a node.
 
-use rivven_cluster::BackupStatus;
+use rivven_cluster::lifecycle::BackupStatus;
 use serde::{Deserialize, Serialize};
 
 /// Result of a node's scheduled backups, in the answer of `GET /v1/status`.

@@ -5,4 +5,4 @@
 pub type HealthBody = rivven_cluster::ClusterHealth;
 
 /// Answer of `GET /v1/doctor`: measurements of all members, and what is wrong with them.
-pub type DiagnosisBody = rivven_cluster::Diagnosis;
+pub type DiagnosisBody = rivven_cluster::monitoring::Diagnosis;

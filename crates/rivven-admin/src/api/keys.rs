@@ -1,7 +1,7 @@
 //! Bodies of the key-value store.
 
 use data_encoding::BASE64;
-use rivven_cluster::{KvEntry, KvEvent};
+use rivven_cluster::{KvEntry, keys::KvEvent};
 use serde::{Deserialize, Serialize};
 
 /// Answer of `GET /v1/kv`, and part of the snapshot at the start of a watch.

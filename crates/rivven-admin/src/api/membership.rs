@@ -1,6 +1,6 @@
 //! Bodies about the members of the cluster and their votes.
 
-use rivven_cluster::DEFAULT_PRIORITY;
+use rivven_cluster::membership::DEFAULT_PRIORITY;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 

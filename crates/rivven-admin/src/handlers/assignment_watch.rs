@@ -1,7 +1,9 @@
 //! Watch of partition assignments, as server-sent events.
 
 use rivven_cluster::{
-    AssignmentWatch, KeyRange, KvWatch, KvWatchError, PartitionMap, TopicId, TopicRef, WatchFrom,
+    KvWatch, TopicId,
+    keys::{KeyRange, KvWatchError, WatchFrom},
+    topics::{AssignmentWatch, PartitionMap, TopicRef},
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
 

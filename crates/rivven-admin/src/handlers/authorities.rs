@@ -2,7 +2,11 @@
 
 use data_encoding::HEXLOWER;
 use hyper::StatusCode;
-use rivven_cluster::{MemberTrust, NodeId, TrustChange, transport::CallError};
+use rivven_cluster::{
+    NodeId,
+    access::{MemberTrust, TrustChange},
+    transport::CallError,
+};
 use serde_json::{Value, json};
 
 use super::{Params, Prepared, answer, answer_to};

@@ -4,7 +4,8 @@ use std::{num::ParseIntError, str::FromStr};
 
 use hyper::StatusCode;
 use rivven_cluster::{
-    Certificates, JoinTokenError, Revocation, Revoke, RevokeError, RevokeRefusal, WriteError,
+    WriteError,
+    access::{Certificates, JoinTokenError, Revocation, Revoke, RevokeError, RevokeRefusal},
     join::{IssuedToken, TokenRefusal},
 };
 use serde_json::{Value, json};

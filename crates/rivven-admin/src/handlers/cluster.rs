@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{ClusterStatus, FeatureLevels, Member, monitoring::DebugInfo};
+use rivven_cluster::{ClusterStatus, lifecycle::FeatureLevels, membership::Member, monitoring::DebugInfo};
 
 use super::{Params, Prepared, answer, answer_to, listing::listing, paging::PageQuery};
 use crate::api::{

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster::DrainStatus;
+use rivven_cluster::lifecycle::DrainStatus;
 
 use super::{Params, Prepared, answer};
 use crate::api::{DrainBody, DrainWaitBody, ResumedBody, TransferBody};

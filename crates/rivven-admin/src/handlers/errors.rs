@@ -4,9 +4,14 @@ use std::any::TypeId;
 
 use hyper::StatusCode;
 use rivven_cluster::{
-    BackupError, FeatureError, FinalizeError, JoinTokenError, KvReadError, MemberError, MemberRefusal,
-    MembershipError, Outcome, PartitionError, ReadError, RingError, RotateError, TransferError, WriteError,
-    raft, transport::Rejection,
+    Outcome, ReadError, WriteError,
+    access::{JoinTokenError, RotateError},
+    keys::KvReadError,
+    lifecycle::{BackupError, FeatureError, FinalizeError},
+    membership::{MemberError, MemberRefusal, MembershipError, TransferError},
+    raft,
+    topics::{PartitionError, RingError},
+    transport::Rejection,
 };
 
 use crate::{

@@ -11,7 +11,7 @@ use std::{
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::StatusCode;
-use rivven_cluster::{PartitionMap, TopicId, identity::Rights};
+use rivven_cluster::{TopicId, identity::Rights, topics::PartitionMap};
 use rivven_group::{Group, GroupError, GroupInfo, Groups, MemberInfo, PartitionId};
 use rivven_log::{LogClient, LogError, PartitionLog};
 use rivven_types::internal::ShellCommand;

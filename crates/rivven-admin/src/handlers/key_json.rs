@@ -1,7 +1,7 @@
 //! JSON of keys, written in pieces. A value of 1 MiB is never encoded whole, because thousands of watches may send it.
 
 use data_encoding::BASE64;
-use rivven_cluster::{KvEntry, KvEvent};
+use rivven_cluster::{KvEntry, keys::KvEvent};
 
 use crate::pieces::Writer;
 

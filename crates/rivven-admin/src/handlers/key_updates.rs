@@ -5,7 +5,9 @@
 //! memory is free. A watch that waits like this holds nothing, and ends with `compacted` if it falls behind the history.
 
 use rivven_cluster::{
-    KeyRange, Kv, KvEntry, KvUpdate, KvWatch, KvWatchError, WatchFrom, transport::admission::WatchMemory,
+    Kv, KvEntry, KvWatch,
+    keys::{KeyRange, KvUpdate, KvWatchError, WatchFrom},
+    transport::admission::WatchMemory,
 };
 
 use super::Api;

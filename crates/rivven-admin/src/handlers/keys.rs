@@ -8,8 +8,8 @@ use hyper::{
     header::{HeaderName, HeaderValue},
 };
 use rivven_cluster::{
-    Cluster, CompareTarget, Comparison, Consistency, KeyRange, Kv, KvCompare, KvOp, KvOpResult, KvTxn,
-    LeaseId, Lifetime, SessionId, Swap,
+    Cluster, Consistency, Kv, KvTxn, Swap,
+    keys::{CompareTarget, Comparison, KeyRange, KvCompare, KvOp, KvOpResult, LeaseId, Lifetime, SessionId},
 };
 
 use super::{Params, Prepared, Raw, answer, errors, key_json, listing, respond};

@@ -3,7 +3,7 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use hyper::StatusCode;
-use rivven_cluster::{Consistency, LeaseId, identity::Rights, raft::RIVVEN_FEATURE};
+use rivven_cluster::{Consistency, identity::Rights, keys::LeaseId, raft::features::RIVVEN_FEATURE};
 
 use super::{Api, Params, Prepared, answer, keys::WriteOptions};
 use crate::{

@@ -10,8 +10,12 @@ use bytes::Bytes;
 use data_encoding::BASE64;
 use hyper::StatusCode;
 use rivven_cluster::{
-    CompareTarget, Comparison, Consistency, ElectionWatch, KeyRange, Kv, KvCompare, KvOp, KvOpResult, KvTxn,
-    KvUpdate, LeaseId, Lifetime, LockError, WatchFrom, WriteError,
+    Consistency, Kv, KvTxn, WriteError,
+    keys::{
+        CompareTarget, Comparison, KeyRange, KvCompare, KvOp, KvOpResult, KvUpdate, LeaseId, Lifetime,
+        WatchFrom,
+    },
+    locks::{ElectionWatch, LockError},
     transport::{FairPermit, admission::WatchMemory},
 };
 use rivven_cluster_client::kv::{QueueKeys, QueueKind};

@@ -8,7 +8,10 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use rivven_cluster::{Consistency, KeyRange, KvEvent, KvUpdate, KvWatchError, WatchFrom};
+use rivven_cluster::{
+    Consistency,
+    keys::{KeyRange, KvEvent, KvUpdate, KvWatchError, WatchFrom},
+};
 use tokio::time::sleep;
 
 use super::{Api, Params, Prepared, key_json, key_updates::KeyUpdates, listing, respond, watch};

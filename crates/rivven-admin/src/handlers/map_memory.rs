@@ -6,7 +6,7 @@ use std::{
 };
 
 use rivven_cluster::{
-    AssignmentWatch, PartitionMap,
+    topics::{AssignmentWatch, PartitionMap},
     transport::admission::{Admission, WatchMemory},
 };
 

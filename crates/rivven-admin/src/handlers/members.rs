@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use rivven_cluster::{
-    MemberChange, MemberChanged, MemberInfo, MemberOptions, MemberRole, MemberStep, MembershipError,
-    MembershipPlan, MembershipView, NodeId, QuorumState, StepBlocker,
+    NodeId,
+    membership::{
+        MemberChange, MemberChanged, MemberInfo, MemberOptions, MemberRole, MemberStep, MembershipError,
+        MembershipPlan, MembershipView, QuorumState, StepBlocker,
+    },
 };
 
 use super::{Params, Prepared, answer, respond};

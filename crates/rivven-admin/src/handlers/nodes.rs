@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 
 use hyper::StatusCode;
-use rivven_cluster::{Cluster, NodeId, PartitionMap, SettingKey, partition::LEVEL_2_KEYS};
+use rivven_cluster::{
+    Cluster, NodeId,
+    partition::LEVEL_2_KEYS,
+    topics::{PartitionMap, SettingKey},
+};
 
 use super::{
     Params, Prepared, Raw, answer, answer_to, listing::listing, paging::PageQuery, partitions::changed,

@@ -43,7 +43,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use data_encoding::BASE64;
-    use rivven_cluster::{ClusterHealth, NodeHealth};
+    use rivven_cluster::{ClusterHealth, monitoring::NodeHealth};
     use sha2::{Digest as _, Sha256};
 
     use super::*;

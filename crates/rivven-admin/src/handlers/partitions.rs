@@ -8,8 +8,9 @@ use std::{
 };
 
 use rivven_cluster::{
-    Cluster, NodeId, PartitionMap, Plan, PlanOptions, RebalanceAction, TopicChange, TopicRef, TopicSpec,
-    WriteError, ZoneRule, partition::PartitionError,
+    Cluster, NodeId, TopicSpec, WriteError,
+    partition::PartitionError,
+    topics::{PartitionMap, Plan, PlanOptions, RebalanceAction, TopicChange, TopicRef, ZoneRule},
 };
 use serde::Serialize;
 use tokio::task::yield_now;

@@ -1,6 +1,6 @@
 //! Quotas of clients.
 
-use rivven_cluster::Resources;
+use rivven_cluster::monitoring::Resources;
 
 use super::{Params, Prepared, listing::listing, paging::PageQuery};
 use crate::api::{QuotasBody, ResourcesBody};

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
 use hyper::StatusCode;
-use rivven_cluster::{LeaderEpoch, LeaderError, Outcome, Position, transport::admission::idle};
+use rivven_cluster::{LeaderEpoch, Outcome, Position, topics::LeaderError, transport::admission::idle};
 use rivven_log::{LogClient, LogError, NewRecord, PartitionLog, Producer};
 
 use super::{

@@ -7,7 +7,7 @@ use hyper::{
     header::{CACHE_CONTROL, HeaderValue},
 };
 use rivven_cluster::{
-    ApiToken, ApiTokenError, ApiTokenRefusal,
+    access::{ApiToken, ApiTokenError, ApiTokenRefusal},
     identity::{Access, AccessError, KeyGrant, ParseAccessRoleError},
 };
 use serde_json::{Value, json};

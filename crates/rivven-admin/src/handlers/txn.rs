@@ -3,8 +3,10 @@
 use bytes::Bytes;
 use data_encoding::BASE64;
 use rivven_cluster::{
-    Cluster, CompareTarget, Comparison, KeyRange, KvCompare, KvOp, KvOpResult, KvTxn, identity::Rights,
-    raft::MAX_TXN_OPS,
+    Cluster, KvTxn,
+    identity::Rights,
+    keys::{CompareTarget, Comparison, KeyRange, KvCompare, KvOp, KvOpResult},
+    raft::keys::MAX_TXN_OPS,
 };
 
 use super::{

@@ -11,7 +11,8 @@ use hyper::{
     header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderValue},
 };
 use rivven_cluster::{
-    Cluster, Consistency, KeyRange, KvEvent, KvUpdate, KvWatchError, WatchFrom,
+    Cluster, Consistency,
+    keys::{KeyRange, KvEvent, KvUpdate, KvWatchError, WatchFrom},
     transport::{FairLimit, FairPermit, FairShare},
 };
 use serde::Serialize;

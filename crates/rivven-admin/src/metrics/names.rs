@@ -96,9 +96,13 @@ pub fn reported_metrics() -> impl Iterator<Item = (String, &'static Metric)> {
 }
 
 fn libraries() -> impl Iterator<Item = &'static Metric> {
-    [transport::METRICS, raft::METRICS, raft::LOG_METRICS]
-        .into_iter()
-        .flatten()
+    [
+        transport::METRICS,
+        raft::monitoring::METRICS,
+        raft::monitoring::LOG_METRICS,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 /// Definition of the library metric `name`.

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use rivven_cluster::{
-    Cluster, Measurements, Role,
+    Cluster,
     lifecycle::{BackupKind, BackupOutlook},
-    monitoring::{StateCondition, StateStatus},
-    raft::DiskUsage,
+    monitoring::{Measurements, Role, StateCondition, StateStatus},
+    raft::storage::DiskUsage,
 };
 
 use super::{
@@ -94,7 +94,7 @@ fn state(cluster: &Cluster, measured: &Measurements) -> Vec<Sample> {
 }
 
 fn backups(outlook: &BackupOutlook) -> Vec<Sample> {
-    let tightest = outlook.tightest(rivven_cluster::unix_ms() / 1_000);
+    let tightest = outlook.tightest(rivven_cluster::monitoring::unix_ms() / 1_000);
     let (needed, free) = tightest.map_or((0, 0), |(_, needed, free)| (needed, free));
     let mut samples = vec![(BACKUP_NEEDED, None, needed), (BACKUP_FREE, None, free)];
     let of_kinds = |metric, time_s: &dyn Fn(BackupKind) -> Option<u64>| {

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use http_body_util::BodyExt as _;
 use hyper::{Response, StatusCode};
-use rivven_cluster::InstanceId;
+use rivven_cluster::membership::InstanceId;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout_at},

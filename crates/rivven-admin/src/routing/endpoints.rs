@@ -2,7 +2,7 @@
 //! all read this table.
 
 use hyper::Method;
-use rivven_cluster::{RebalanceAction, TrustChange, monitoring::DebugInfo};
+use rivven_cluster::{access::TrustChange, monitoring::DebugInfo, topics::RebalanceAction};
 use serde_json::Value;
 
 use super::{costs, endpoint::Endpoint, route::Route, schema::Described as _};

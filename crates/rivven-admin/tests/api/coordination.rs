@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::{Request, header};
-use rivven_cluster::{AuditTarget, TopicChange, TopicSpec};
+use rivven_cluster::{TopicSpec, configuration::AuditTarget, topics::TopicChange};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use hyper::body::{Body, Frame};
-use rivven_cluster::TraceContext;
+use rivven_cluster::monitoring::TraceContext;
 
 use super::*;
 

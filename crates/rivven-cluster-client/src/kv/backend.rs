@@ -11,8 +11,8 @@ use rivven_kv::{
     KeyRange, KvEntry, KvLease, LeaseId,
     internal::{Predecessor, PredecessorQuery},
 };
-use rivven_raft_client::{ProposeOptions, session::Submitter};
 use rivven_raft_client::{Consistency, Read, WatchFrom};
+use rivven_raft_client::{ProposeOptions, session::Submitter};
 
 use super::{listing::KvListing, watch::Updates};
 use crate::{ReadError, WriteError};

@@ -8,8 +8,8 @@ use rivven_cluster_metadata::{
     op::Op,
 };
 use rivven_kv::{KeyRange, KvStore};
-use rivven_raft_client::{ProposeOptions, session::Submitter};
 use rivven_raft_client::{Consistency, WatchFrom};
+use rivven_raft_client::{ProposeOptions, session::Submitter};
 
 use super::watch::Updates;
 use crate::{ReadError, WriteError};

@@ -7,8 +7,8 @@ use rivven_cluster_access::{
     api_tokens, authorities, join_tokens, revocation,
 };
 use rivven_cluster_client::ReadError;
-use rivven_cluster_runtime::{ClientUse, quotas};
 use rivven_cluster_metadata::{ApiToken, Revoke};
+use rivven_cluster_runtime::{ClientUse, quotas};
 use rivven_transport::{
     CallError,
     identity::{Access, ApiSecret},
@@ -148,7 +148,7 @@ impl Cluster {
     /// Checks that [`Self::revoke_removed`] would succeed for `node`, for a caller that removes the node first.
     ///
     /// # Errors
-    /// [`RevokeRefusal::Full`](crate::RevokeRefusal::Full), or the feature level is too low.
+    /// [`RevokeRefusal::Full`](crate::access::RevokeRefusal::Full), or the feature level is too low.
     pub async fn check_revoke_removed(&self, node: NodeId) -> Result<(), RevokeError> {
         revocation::check_revoke_removed(self.raft(), &self.0.published, node).await
     }

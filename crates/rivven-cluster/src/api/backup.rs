@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rivven_cluster_runtime::BackupError;
-use rivven_raft::{Backup, Consistency, Refounding};
+use rivven_raft::{Backup, Consistency, recovery::Refounding};
 
 use crate::Cluster;
 

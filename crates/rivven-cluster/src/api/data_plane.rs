@@ -6,7 +6,7 @@ use rivven_cluster_controller::{FailureCause, ReportError, duty};
 use rivven_cluster_runtime::status::Stage;
 use rivven_partition::TopicId;
 
-use crate::{HealthState, ProblemKind, WeakCluster};
+use crate::{HealthState, WeakCluster, monitoring::ProblemKind};
 
 impl WeakCluster {
     /// Fails one replica of this node, for example because its file cannot be written or is damaged. `replica` is a

@@ -1,6 +1,6 @@
 //! Feature levels: the log formats that the cluster may use, limited to those that every member understands.
 
-use rivven_raft::{FeatureView, FinalizeError};
+use rivven_raft::features::{FeatureView, FinalizeError};
 
 use crate::Cluster;
 

@@ -6,7 +6,10 @@ use rivven_cluster_client::WriteError;
 use rivven_cluster_controller::{DrainStatus, drain};
 use rivven_cluster_health::cluster_health;
 use rivven_cluster_runtime::{MembershipError, TransferError, members};
-use rivven_raft::{MemberChange, MemberChanged, MemberOptions, MembershipPlan, MembershipView, Outcome};
+use rivven_raft::{
+    Outcome,
+    membership::{MemberChange, MemberChanged, MemberOptions, MembershipPlan, MembershipView},
+};
 use rivven_types::NodeId;
 
 use crate::Cluster;

@@ -12,7 +12,9 @@ use rivven_cluster_runtime::{
     bootstrap::{HostParts, Hosting},
 };
 
-use crate::{Cluster, DataPlane, MetadataOnly, WeakCluster, data_plane::Erased, node::LocalNode, released};
+use crate::{
+    Cluster, DataPlane, WeakCluster, data_plane::Erased, duties::MetadataOnly, node::LocalNode, released,
+};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::start";

@@ -6,8 +6,10 @@ use rivven_cluster_metadata::states::StateChange;
 
 use super::state_list::Replicas;
 use crate::{
-    Cluster, ClusterHealth, MemberChange, MembershipError, NodeId, Refusal, StateCondition, StateStatus,
-    WriteError,
+    Cluster, ClusterHealth, NodeId, WriteError,
+    keys::Refusal,
+    membership::{MemberChange, MembershipError},
+    monitoring::{StateCondition, StateStatus},
 };
 
 impl Cluster {

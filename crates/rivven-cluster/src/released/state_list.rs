@@ -9,7 +9,8 @@ use std::{
 use rivven_cluster_runtime::bootstrap::HostParts;
 
 use crate::{
-    Check, NodeId, ProblemKind, StateCondition, StateStatus,
+    Check, NodeId,
+    monitoring::{ProblemKind, StateCondition, StateStatus},
     services::{
         BackupPart, Service, ServiceBudget, ServiceFinding, ServiceFuture, ServiceReport, ServiceSurvey,
     },

@@ -8,7 +8,9 @@ use std::{
 use crate::common::{TIMEOUT, eventually, new_rig};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use rivven_cluster::{
-    Client, Cluster, KeyRange, Lapsed, LeaderWatch, NodeId, Outcome, TopicSpec, WatchFrom,
+    Client, Cluster, Lapsed, NodeId, Outcome, TopicSpec,
+    keys::{KeyRange, WatchFrom},
+    topics::LeaderWatch,
     transport::{CallCtx, Rejection, identity::Roles, methods},
 };
 use tokio::time::{Instant, sleep, timeout};

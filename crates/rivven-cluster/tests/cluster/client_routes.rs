@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use rivven_cluster::{
-    AuditTarget, Client, ClientConfig, Cluster, Consistency, KvOp, KvTxn, MemberChange, MemberOptions,
-    WriteError,
+    Client, ClientConfig, Cluster, Consistency, KvTxn, WriteError,
+    configuration::AuditTarget,
     identity::{AccessChange, KeyGrant, KeyGrants, Label, SanTemplate, Subject, issue_with_access},
+    keys::KvOp,
+    membership::{MemberChange, MemberOptions},
     simulation,
     transport::{CallCtx, identity::Roles, methods},
 };

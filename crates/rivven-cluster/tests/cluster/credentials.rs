@@ -3,8 +3,10 @@
 use std::{fs, process::Command, time::Duration};
 
 use rivven_cluster::{
-    Cluster, HealthFinding, Revoke,
+    Cluster,
+    access::Revoke,
     identity::{self, CertificateAuthority, Label, NodeIdentity, SanTemplate, Subject, Validity},
+    monitoring::HealthFinding,
 };
 use tokio::time::{Instant, sleep};
 

@@ -9,8 +9,8 @@ use std::{
 
 use crate::common::{Rig, eventually, new_rig, ready};
 use rivven_cluster::{
-    Cluster, DataPlane, Fence, Follow, Lead, LeaderEpoch, NodeId, Release, Replica, ReportError, Start,
-    TopicSpec,
+    Cluster, DataPlane, Fence, Follow, Lead, LeaderEpoch, NodeId, Release, Replica, TopicSpec,
+    duties::{ReportError, Start},
 };
 use tokio::time::{Instant, sleep};
 

@@ -3,7 +3,11 @@
 use std::time::Duration;
 
 use crate::common::{TIMEOUT, eventually, new_rig, problem, ready, rig_with_newcomers};
-use rivven_cluster::{Cluster, MemberChange, MemberOptions, Phase};
+use rivven_cluster::{
+    Cluster,
+    lifecycle::Phase,
+    membership::{MemberChange, MemberOptions},
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_absent_or_unresolvable_founder_is_waited_for() {

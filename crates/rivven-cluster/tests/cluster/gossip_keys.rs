@@ -3,7 +3,10 @@
 use std::{fs, time::Duration};
 
 use crate::common::{all_alive, eventually, new_rig};
-use rivven_cluster::{Cluster, MemberEvent, MemberEvents};
+use rivven_cluster::{
+    Cluster,
+    membership::{MemberEvent, MemberEvents},
+};
 use tokio::time::timeout;
 
 fn epochs(nodes: &[Cluster]) -> Vec<Option<u64>> {

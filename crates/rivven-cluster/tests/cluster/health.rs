@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::common::{eventually, leaders, new_rig, ready};
-use rivven_cluster::{Cluster, Phase, TopicSpec};
+use rivven_cluster::{Cluster, TopicSpec, lifecycle::Phase};
 use tokio::time::{Instant, sleep};
 
 /// Maximum time until a node reports a changed situation.

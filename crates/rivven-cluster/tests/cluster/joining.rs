@@ -4,7 +4,8 @@ use std::{fs, path::Path, time::Duration};
 
 use crate::common::{Rig, TIMEOUT, eventually, new_rig, problem, ready, refused, rig_with_newcomers};
 use rivven_cluster::{
-    Cluster, ClusterConfig, Consistency, NodeId, Renewal,
+    Cluster, ClusterConfig, Consistency, NodeId,
+    configuration::Renewal,
     identity::{
         CERT_FILE, CertificateAuthority, GOSSIP_KEY_FILE, KEY_FILE, NodeIdentity, NodeName, Validity,
         issue_node,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::common::{eventually, new_rig};
-use rivven_cluster::{Cluster, PlanOptions, TopicSpec, transport::TaskGroup};
+use rivven_cluster::{Cluster, TopicSpec, topics::PlanOptions, transport::TaskGroup};
 use tokio::{
     runtime::Builder,
     time::{Instant, sleep},

@@ -6,7 +6,9 @@ use std::{
 };
 
 use crate::common::{TIMEOUT, eventually, new_rig, ready};
-use rivven_cluster::{Cluster, ClusterConfig, DataPlane, Follow, Lead, Release, Replica, Start, TopicSpec};
+use rivven_cluster::{
+    Cluster, ClusterConfig, DataPlane, Follow, Lead, Release, Replica, TopicSpec, duties::Start,
+};
 
 /// Data plane that keeps every leadership that it receives.
 #[derive(Clone, Default)]

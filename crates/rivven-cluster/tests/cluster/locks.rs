@@ -7,7 +7,8 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_cluster::{
-    Client, Cluster, Consistency, Election, ElectionGuard, ElectionWatch, Kv, KvOp, KvTxn, Lock, LockGuard,
+    Client, Cluster, Consistency, Election, ElectionGuard, Kv, KvTxn, Lock, LockGuard, keys::KvOp,
+    locks::ElectionWatch,
 };
 use tokio::{
     join,

@@ -4,8 +4,13 @@ use std::time::Duration;
 
 use crate::common::{Rig, TIMEOUT, eventually, new_rig, problem, ready, rig_with_newcomers};
 use rivven_cluster::{
-    Cluster, Consistency, MemberChange, MemberOptions, MemberRole, MemberStanding, MembershipEventKind,
-    MembershipView, NodeId, NodeStatus, Phase, Replace, StepBlocker, TopicSpec,
+    Cluster, Consistency, NodeId, TopicSpec,
+    lifecycle::Phase,
+    membership::{
+        MemberChange, MemberOptions, MemberRole, MemberStanding, MembershipEventKind, MembershipView,
+        Replace, StepBlocker,
+    },
+    topics::NodeStatus,
 };
 
 /// Waits until the leader's membership view is as expected.

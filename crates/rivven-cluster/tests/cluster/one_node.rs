@@ -4,8 +4,11 @@ use std::{collections::BTreeMap, net::UdpSocket, path::PathBuf, time::Duration};
 
 use crate::common::{Rig, TIMEOUT, eventually, new_rig, problem, refused};
 use rivven_cluster::{
-    Cluster, ClusterConfig, Consistency, KeyRange, KvCompare, KvOp, KvOpResult, KvTxn, KvUpdate, Lifetime,
-    Phase, PlanOptions, SavedBackup, Swap, TopicChange, TopicSpec, WatchFrom, offline,
+    Cluster, ClusterConfig, Consistency, KvTxn, Swap, TopicSpec,
+    keys::{KeyRange, KvCompare, KvOp, KvOpResult, KvUpdate, Lifetime, WatchFrom},
+    lifecycle::{Phase, SavedBackup},
+    offline,
+    topics::{PlanOptions, TopicChange},
 };
 
 #[tokio::test]

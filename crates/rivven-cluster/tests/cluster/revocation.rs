@@ -3,7 +3,8 @@
 use std::{fs, time::Duration};
 
 use rivven_cluster::{
-    CertificateState, Client, ClientConfig, Consistency, Revoke,
+    Client, ClientConfig, Consistency,
+    access::{CertificateState, Revoke},
     identity::{self, Holder, KeyGrant, KeyGrants, Label, NodeIdentity, SanTemplate, Subject},
 };
 use tokio::time::{Instant, sleep};

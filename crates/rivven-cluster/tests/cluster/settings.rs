@@ -1,6 +1,6 @@
 //! The table of settings in the documentation equals the settings.
 
-use rivven_cluster::{SettingKey, partition::Scope};
+use rivven_cluster::{partition::Scope, topics::SettingKey};
 
 #[test]
 fn every_setting_is_documented() {

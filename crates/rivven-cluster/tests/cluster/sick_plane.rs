@@ -11,8 +11,8 @@ use std::{
 };
 
 use rivven_cluster::{
-    Cluster, DataPlane, Failure, FailureCause, Follow, Lead, NodeId, Position, Release, Replica, TopicId,
-    TopicSpec,
+    Cluster, DataPlane, Follow, Lead, NodeId, Position, Release, Replica, TopicId, TopicSpec,
+    duties::{Failure, FailureCause},
 };
 use rivven_transport::TaskGroup;
 

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use rivven_cluster::{
-    Cluster, DataPlane, Lead, PlanOptions, Release, Replica, TopicId, TopicSpec,
+    Cluster, DataPlane, Lead, Release, Replica, TopicId, TopicSpec,
     advice::ActionKind,
     sizes::{ReplicaLoad, StorageLimits},
+    topics::PlanOptions,
 };
 use rivven_transport::TaskGroup;
 use tokio::time::{sleep, timeout};

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use crate::common::{Rig, TIMEOUT, eventually, leaders, new_rig, ready};
 use rivven_cluster::{
-    Cluster, Consistency, DrainBlocker, HashRing, NodeId, NodeStatus, TopicSpec, WriteError,
+    Cluster, Consistency, HashRing, NodeId, TopicSpec, WriteError, lifecycle::DrainBlocker,
+    topics::NodeStatus,
 };
 
 /// Writes until acknowledged. Repeating a write with an unknown outcome is safe, since it is idempotent.

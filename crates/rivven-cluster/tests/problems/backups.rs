@@ -4,8 +4,9 @@ use std::{fs, path::Path, time::Duration};
 
 use cluster_rig::{Machine, Rig};
 use rivven_cluster::{
-    ClusterConfig, ProblemKind,
+    ClusterConfig,
     lifecycle::{BackupKind, BackupNote, BackupRun, BackupVolume},
+    monitoring::ProblemKind,
 };
 use tokio::time::sleep;
 

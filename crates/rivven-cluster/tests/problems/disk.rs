@@ -5,8 +5,10 @@ use std::time::Duration;
 use cluster_rig::{FAST_DISK, Machine, Rig, link};
 use futures_util::future::join_all;
 use rivven_cluster::{
-    HealthState, MemberChange, ProblemKind,
-    raft::DiskPace,
+    HealthState,
+    membership::MemberChange,
+    monitoring::ProblemKind,
+    raft::storage::DiskPace,
     transport::{LinkProfile, methods},
 };
 use tokio::time::{sleep, timeout};

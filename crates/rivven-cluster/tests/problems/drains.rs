@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_rig::Rig;
-use rivven_cluster::{DrainBlocker, HealthState, NodeId, ProblemKind};
+use rivven_cluster::{HealthState, NodeId, lifecycle::DrainBlocker, monitoring::ProblemKind};
 
 use crate::operator::{Operator as _, healthy_cluster};
 

@@ -3,7 +3,12 @@
 use std::time::Duration;
 
 use cluster_rig::{Machine, Rig};
-use rivven_cluster::{Consistency, HealthState, KeyRange, NodeId, ProblemKind, WatchFrom, offline};
+use rivven_cluster::{
+    Consistency, HealthState, NodeId,
+    keys::{KeyRange, WatchFrom},
+    monitoring::ProblemKind,
+    offline,
+};
 use tokio::time::sleep;
 
 use crate::operator::{NAMED_WITHIN, Operator as _, healthy_cluster, mentions};

@@ -7,7 +7,7 @@ mod quotas;
 use std::{fmt::Display, time::Duration};
 
 use cluster_rig::Rig;
-use rivven_cluster::{ProblemKind, WriteError};
+use rivven_cluster::{WriteError, monitoring::ProblemKind};
 
 use crate::operator::Operator as _;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{Consistency, KeyRange};
+use rivven_cluster::{Consistency, keys::KeyRange};
 
 use crate::operator::healthy_cluster;
 

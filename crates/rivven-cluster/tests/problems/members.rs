@@ -3,7 +3,13 @@
 use std::time::Duration;
 
 use cluster_rig::{Machine, Rig};
-use rivven_cluster::{MemberChange, MemberRefusal, ProblemKind, Refusal, disk, transport::methods};
+use rivven_cluster::{
+    disk,
+    keys::Refusal,
+    membership::{MemberChange, MemberRefusal},
+    monitoring::ProblemKind,
+    transport::methods,
+};
 use tokio::time::sleep;
 
 use crate::operator::{Operator as _, healthy_cluster, mentions};

@@ -3,7 +3,12 @@
 use std::time::Duration;
 
 use cluster_rig::Rig;
-use rivven_cluster::{HealthState, MemberChange, MemberOptions, ProblemKind, Refusal, WriteError};
+use rivven_cluster::{
+    HealthState, WriteError,
+    keys::Refusal,
+    membership::{MemberChange, MemberOptions},
+    monitoring::ProblemKind,
+};
 use tokio::time::sleep;
 
 use crate::operator::{Operator as _, healthy_cluster, mentions};

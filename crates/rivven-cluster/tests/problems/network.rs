@@ -5,7 +5,8 @@ use std::time::Duration;
 use cluster_rig::{Rig, link};
 use futures_util::future::join_all;
 use rivven_cluster::{
-    HealthState, NodeId, ProblemKind,
+    HealthState, NodeId,
+    monitoring::ProblemKind,
     transport::{LinkProfile, methods},
 };
 use tokio::{

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use cluster_rig::Rig;
 use rivven_cluster::{
-    ClusterHealth, HealthFinding, HealthState, MemberChange, MemberOptions, NodeId, ProblemKind, TopicSpec,
+    ClusterHealth, HealthState, NodeId, TopicSpec,
+    membership::{MemberChange, MemberOptions},
+    monitoring::{HealthFinding, ProblemKind},
 };
 use tokio::time::{Instant, sleep};
 

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use cluster_rig::{Machine, Rig, link};
 use rivven_cluster::{
-    DataPlane, HealthState, Lead, MemberChange, MemberOptions, ProblemKind, Release, Replica, TopicChange,
-    TopicSpec,
+    DataPlane, HealthState, Lead, Release, Replica, TopicSpec,
+    membership::{MemberChange, MemberOptions},
+    monitoring::ProblemKind,
+    topics::TopicChange,
 };
 use tokio::time::sleep;
 

@@ -5,7 +5,7 @@ use std::{cell::Cell, collections::BTreeMap, net::IpAddr, sync::Mutex, time::Dur
 use bytes::Bytes;
 use cluster_rig::Rig;
 use futures_util::future::{BoxFuture, join_all};
-use rivven_cluster::{Client, Lifetime, NodeId, identity::Role, simulation};
+use rivven_cluster::{Client, NodeId, identity::Role, keys::Lifetime, simulation};
 use rivven_transport_rpc::{
     BootEpoch, CallCtx, CallError, InstanceId, LinkEstimate, LocalIdentity, MethodSpec, Network, PeerAddr,
     PeerIdentity, PeerStatus, Router, TransferPipe, TransferSpec, Transport, internal::TransportParts as _,

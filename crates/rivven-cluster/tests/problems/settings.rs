@@ -4,7 +4,8 @@ use std::{fs, process::Command, time::Duration};
 
 use cluster_rig::Rig;
 use rivven_cluster::{
-    HealthState, ProblemKind, identity,
+    HealthState, identity,
+    monitoring::ProblemKind,
     transport::{Caller, methods},
 };
 use tokio::time::sleep;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use rivven_cluster::{Consistency, KeyRange, Kv, KvEntry, TopicId};
+use rivven_cluster::{Consistency, Kv, KvEntry, TopicId, keys::KeyRange};
 
 use crate::{
     error::GroupError,

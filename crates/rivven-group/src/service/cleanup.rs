@@ -16,7 +16,9 @@ use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster::{
-    Consistency, KeyRange, Kv, KvCompare, KvOp, KvTxn, PartitionManager, PartitionMap, TopicId,
+    Consistency, Kv, KvTxn, PartitionManager, TopicId,
+    keys::{KeyRange, KvCompare, KvOp},
+    topics::PartitionMap,
 };
 use tokio::time::{Instant, sleep};
 

@@ -12,7 +12,8 @@ use std::{
 };
 
 use rivven_cluster::{
-    Consistency, GroupStatus, PartitionManager, ProblemKind, TopicId,
+    Consistency, PartitionManager, TopicId,
+    monitoring::{GroupStatus, ProblemKind},
     services::{self, ServiceBudget, ServiceFinding, ServiceReport},
 };
 use rivven_types::internal::{ShellCommand, lock};

@@ -8,8 +8,9 @@ use std::{
 };
 
 use rivven_cluster::{
-    Consistency, Kv, KvOp, KvOpResult, NodeId, NodeStatus, PartitionManager, PartitionMap, SingletonRun,
-    TopicId,
+    Consistency, Kv, NodeId, PartitionManager, SingletonRun, TopicId,
+    keys::{KvOp, KvOpResult},
+    topics::{NodeStatus, PartitionMap},
 };
 use rivven_types::internal::lock;
 use tokio::{

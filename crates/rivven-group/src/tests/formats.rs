@@ -2,7 +2,7 @@
 
 use std::{fmt::Debug, time::Duration};
 
-use rivven_cluster::{LeaderEpoch, MAX_VALUE_BYTES, Position, TopicId, transport::Method};
+use rivven_cluster::{LeaderEpoch, Position, TopicId, keys::MAX_VALUE_BYTES, transport::Method};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{

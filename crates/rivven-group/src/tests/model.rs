@@ -8,7 +8,7 @@ mod workers;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_cluster::{KvStore, KvTxn, TopicId};
+use rivven_cluster::{KvTxn, TopicId, keys::KvStore};
 use rivven_types::internal::SplitMix64;
 use tokio::time::Instant;
 

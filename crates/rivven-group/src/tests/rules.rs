@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{KvCommand, KvResponse, KvStore, TopicId};
+use rivven_cluster::{
+    TopicId,
+    keys::{KvCommand, KvResponse, KvStore},
+};
 use tokio::time::Instant;
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
-use rivven_cluster::{InstanceId, Position, TopicId, calls::Requester};
+use rivven_cluster::{Position, TopicId, calls::Requester, membership::InstanceId};
 
 use super::{
     appender::{self, Appender, Receipt, Records},

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use rivven_cluster::{Outcome, transport::CallCtx, unix_ms};
+use rivven_cluster::{Outcome, monitoring::unix_ms, transport::CallCtx};
 use tokio::time::Instant;
 
 use super::route::{Failed, Link};

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_cluster::{Consistency, HealthState, KvOp, KvTxn, TopicId, services::ServiceFinding};
+use rivven_cluster::{Consistency, HealthState, KvTxn, TopicId, keys::KvOp, services::ServiceFinding};
 
 use super::state::Node;
 use crate::wire::{RESTORING, RESTORING_SETTING, SAVED_RECORDS};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster::unix_ms;
+use rivven_cluster::monitoring::unix_ms;
 use rivven_types::internal::lock;
 use tokio::time::Instant;
 

@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use rivven_cluster::{
-    Consistency, KvCompare, KvEntry, KvOp, KvTxn, LeaderEpoch, Position, TopicId, WriteError,
+    Consistency, KvEntry, KvTxn, LeaderEpoch, Position, TopicId, WriteError,
+    keys::{KvCompare, KvOp},
 };
 use rivven_types::internal::lock;
 

@@ -2,8 +2,9 @@
 //! replica has failed.
 
 use rivven_cluster::{
-    PartitionMap, ProblemKind,
     advice::{Action, ActionKind},
+    monitoring::ProblemKind,
+    topics::PartitionMap,
 };
 use rivven_types::internal::lock;
 use tokio::time::Instant;

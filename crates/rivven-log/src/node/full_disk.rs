@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use rivven_cluster::{NodeStatus, disk::FileSystem};
+use rivven_cluster::{disk::FileSystem, topics::NodeStatus};
 use rivven_types::internal::lock;
 
 use super::{

@@ -6,7 +6,8 @@
 use std::{io, ops::Range, sync::Arc, time::Duration};
 
 use rivven_cluster::{
-    LeaderEpoch, NodeId, NodeStatus, PartitionMap,
+    LeaderEpoch, NodeId,
+    topics::{NodeStatus, PartitionMap},
     transport::{CallError, Router},
 };
 use rivven_types::internal::lock;

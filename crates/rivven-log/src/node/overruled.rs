@@ -7,8 +7,10 @@
 use std::{io, ops::Range, sync::Arc, time::Duration};
 
 use rivven_cluster::{
-    LeaderEpoch, NodeId, Partition, PartitionMap, ProblemKind,
+    LeaderEpoch, NodeId,
     advice::{Action, ActionKind},
+    monitoring::ProblemKind,
+    topics::{Partition, PartitionMap},
     transport::{CallCtx, Router},
 };
 use rivven_types::internal::{ShellCommand, lock};

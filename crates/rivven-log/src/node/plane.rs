@@ -9,8 +9,8 @@ use std::{
 };
 
 use rivven_cluster::{
-    DataPlane, Extent, Failure, FailureCause, Follow, Lead, LeaderEpoch, Position, Release, TopicId,
-    WeakCluster,
+    DataPlane, Follow, Lead, LeaderEpoch, Position, Release, TopicId, WeakCluster,
+    duties::{Extent, Failure, FailureCause},
     sizes::{ReplicaLoad, StorageLimits},
 };
 use rivven_types::internal::lock;

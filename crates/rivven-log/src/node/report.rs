@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_cluster::{ProblemKind, StoreStatus, TopicStatus, disk::Space};
+use rivven_cluster::{
+    disk::Space,
+    monitoring::{ProblemKind, StoreStatus, TopicStatus},
+};
 use rivven_types::internal::{ShellCommand, lock};
 use tokio::time::Instant;
 

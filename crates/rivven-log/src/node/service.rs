@@ -14,8 +14,9 @@ use std::{
 };
 
 use rivven_cluster::{
-    ProblemKind, StoreStatus, TopicId, TopicStatus,
+    TopicId,
     advice::Action,
+    monitoring::{ProblemKind, StoreStatus, TopicStatus},
     services::{BuiltInRows, Service, ServiceBudget, ServiceFinding, ServiceReport, ServiceSurvey},
 };
 use tokio::time::Instant;

@@ -12,8 +12,8 @@ use std::{
 };
 
 use rivven_cluster::{
-    Consistency, Kv, Lapsed, Lead, LeaderEpoch, NodeId, PartitionManager, Position, Start, TopicId,
-    WeakCluster, raft::DiskReserve, transport::TaskGroup,
+    Consistency, Kv, Lapsed, Lead, LeaderEpoch, NodeId, PartitionManager, Position, TopicId, WeakCluster,
+    duties::Start, raft::storage::DiskReserve, transport::TaskGroup,
 };
 use rivven_types::internal::lock;
 use tokio::{

@@ -3,7 +3,11 @@
 use std::{future::pending, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use rivven_cluster::{Lapsed, Lead, NodeStatus, PartitionMap, Start};
+use rivven_cluster::{
+    Lapsed, Lead,
+    duties::Start,
+    topics::{NodeStatus, PartitionMap},
+};
 use rivven_types::internal::lock;
 use tokio::{
     sync::Notify,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_cluster::{LeaderEpoch, NodeId, PartitionEpoch, Position, Start};
+use rivven_cluster::{LeaderEpoch, NodeId, Position, duties::Start, topics::PartitionEpoch};
 use tokio::time::Instant;
 
 use super::{

@@ -11,7 +11,7 @@ mod process;
 
 use std::{cell::Cell, collections::BTreeMap, io, time::Duration};
 
-use rivven_cluster::{BootEpoch, InstanceId, LeaderEpoch, Start};
+use rivven_cluster::{BootEpoch, LeaderEpoch, duties::Start, membership::InstanceId};
 use rivven_types::internal::SplitMix64;
 use tokio::time::Instant;
 

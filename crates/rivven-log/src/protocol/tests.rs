@@ -7,7 +7,7 @@ mod restore;
 use std::{io, time::Duration};
 
 use bytes::BytesMut;
-use rivven_cluster::{LeaderEpoch, PartitionEpoch, Start};
+use rivven_cluster::{LeaderEpoch, duties::Start, topics::PartitionEpoch};
 use rivven_types::internal::SplitMix64;
 use tokio::time::Instant;
 

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use rivven_cluster::{transport::CallError, unix_ms};
+use rivven_cluster::{monitoring::unix_ms, transport::CallError};
 use rivven_types::internal::SplitMix64;
 
 use crate::{Batch, LogError, PartitionLog, Sequence, batch::is_handle_id, wire::MAX_READ_BYTES};

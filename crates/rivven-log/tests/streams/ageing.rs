@@ -3,7 +3,7 @@
 use std::{path::Path, sync::atomic::Ordering, time::Duration};
 
 use futures_util::future::try_join_all;
-use rivven_cluster::{NodeId, TopicSpec, unix_ms};
+use rivven_cluster::{NodeId, TopicSpec, monitoring::unix_ms};
 use rivven_log::{LogClient, LogError, PartitionLog, Sequence, SetAside};
 
 use crate::nodes::{LogNodes, TIMEOUT, append, check, flip_a_bit_at, until};

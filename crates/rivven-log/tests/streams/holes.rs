@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use rivven_cluster::{Cluster, HealthState, TopicChange};
+use rivven_cluster::{Cluster, HealthState, topics::TopicChange};
 use rivven_log::SetAside;
 
 use crate::nodes::{LogNodes, append, check, flip_a_bit, record, until};

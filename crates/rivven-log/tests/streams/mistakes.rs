@@ -7,7 +7,10 @@ use std::{
 };
 
 use rivven_cluster::{
-    ClusterConfig, HealthState, MemberChange, MemberOptions, NodeId, ProblemKind, TopicSpec, offline,
+    ClusterConfig, HealthState, NodeId, TopicSpec,
+    membership::{MemberChange, MemberOptions},
+    monitoring::ProblemKind,
+    offline,
 };
 use rivven_log::{LogClient, PartitionLog, SetAside};
 use tokio::time::{Instant, sleep};

@@ -2,7 +2,11 @@
 
 use std::{collections::BTreeMap, sync::atomic::Ordering::SeqCst, time::Duration};
 
-use rivven_cluster::{MemberChange, MemberOptions, NodeId, TopicChange};
+use rivven_cluster::{
+    NodeId,
+    membership::{MemberChange, MemberOptions},
+    topics::TopicChange,
+};
 use rivven_log::PartitionLog;
 use tokio::time::{Instant, sleep, timeout};
 

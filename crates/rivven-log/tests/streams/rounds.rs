@@ -9,7 +9,9 @@ use std::{
 };
 
 use futures_util::future::try_join_all;
-use rivven_cluster::{DataPlane, Follow, Lead, NodeId, Partition, Release, Replica, TopicSpec, WeakCluster};
+use rivven_cluster::{
+    DataPlane, Follow, Lead, NodeId, Release, Replica, TopicSpec, WeakCluster, topics::Partition,
+};
 use rivven_log::{Log, LogClient, LogOptions, PartitionLog};
 
 use crate::nodes::{Disk, LogNodes, Store, TIMEOUT, append, check, record, until};

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
-use rivven_cluster::{Position, TopicSpec, hashring::key_partition, unix_ms};
+use rivven_cluster::{Position, TopicSpec, hashring::key_partition, monitoring::unix_ms};
 use rivven_log::{LogClient, LogError, NewRecord, Reader, Sequence};
 use tokio::time::{Instant, sleep, timeout};
 

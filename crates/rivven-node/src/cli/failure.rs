@@ -2,7 +2,9 @@
 
 use std::{fmt, io, path::Path, process::ExitCode};
 
-use rivven_cluster::{Carrier, ClientError as ConnectError, ConfigError, advice::Action};
+use rivven_cluster::{
+    Carrier, advice::Action, configuration::ConfigError, lifecycle::ClientError as ConnectError,
+};
 use rivven_transport::identity::{IdentityError, clock_says};
 
 use super::output::{printable, printable_lines};

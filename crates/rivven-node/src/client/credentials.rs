@@ -5,7 +5,7 @@ use rivven_admin::{
     AuthoritiesBody, CertificatesBody, CreateTokenBody, CreatedTokenBody, JoinTokensBody, RevokeBody,
     RevokedBody, TokensBody, internal::endpoints,
 };
-use rivven_cluster::{NodeId, TrustChange};
+use rivven_cluster::{NodeId, access::TrustChange};
 
 use super::{AdminClient, ClientError, exchange::encode, member::percent_encoded};
 

@@ -62,7 +62,7 @@ pub(super) struct QuicBody {
 
 impl QuicServer {
     /// Opens a QUIC endpoint with the certificate and addresses of `config`. Connects with the first request.
-    pub(super) fn open(config: &ClientConfig) -> Result<Self, rivven_cluster::ClientError> {
+    pub(super) fn open(config: &ClientConfig) -> Result<Self, rivven_cluster::lifecycle::ClientError> {
         let endpoint = Endpoint {
             transport: config.open_transport()?,
             addresses: config.nodes.clone(),

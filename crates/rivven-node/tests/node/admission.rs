@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::ensure;
 use futures_util::future::try_join_all;
-use rivven_cluster::{KeyRange, WatchFrom};
+use rivven_cluster::keys::{KeyRange, WatchFrom};
 use rivven_log::{LogClient, NewRecord};
 use rivven_node::harness::Harness;
 use rustix::process::{Resource, getrlimit, setrlimit};

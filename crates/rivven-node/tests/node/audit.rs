@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use rivven_cluster::AuditTarget;
+use rivven_cluster::configuration::AuditTarget;
 use rivven_node::{
     client::ReadLevel,
     harness::{Harness, NodeProcess, STOP_GRACE},

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use rivven_cluster::{ClusterConfig, Diagnosis, HealthState};
+use rivven_cluster::{ClusterConfig, HealthState, monitoring::Diagnosis};
 use rivven_node::harness::Harness;
 
 use crate::support::{LIMIT, options, program};

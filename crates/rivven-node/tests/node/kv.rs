@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster::{Client, ClientConfig, ClusterConfig, Consistency, KvOp, KvTxn, NodeId, PeerAddr};
+use rivven_cluster::{Client, ClientConfig, ClusterConfig, Consistency, KvTxn, NodeId, PeerAddr, keys::KvOp};
 use rivven_node::harness::Harness;
 
 use crate::{

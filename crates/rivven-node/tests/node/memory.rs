@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::ensure;
-use rivven_cluster::{Consistency, KvOp, KvTxn};
+use rivven_cluster::{Consistency, KvTxn, keys::KvOp};
 use rivven_node::harness::Harness;
 
 use crate::support::{BINARY, cluster, connect, options, ready, until};

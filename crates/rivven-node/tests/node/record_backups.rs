@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::ensure;
 use rivven_admin::{AdminOptions, AdminService, AdminToken};
-use rivven_cluster::{Cluster, ClusterConfig, unix_ms};
+use rivven_cluster::{Cluster, ClusterConfig, monitoring::unix_ms};
 use rivven_log::LogClient;
 use rivven_node::harness::Harness;
 use rivven_state::prelude::*;

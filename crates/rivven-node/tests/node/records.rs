@@ -63,7 +63,7 @@ async fn an_operator_accepts_a_loss_replays_what_returns_and_salvages_a_store() 
     let server = first.tasks().spawn(serving);
     until("both have told their positions", async || {
         let positions = first.partitions().positions("orders", 0).await?;
-        let is_active = |node: &rivven_cluster::Node| node.status.as_str() == "active";
+        let is_active = |node: &rivven_cluster::topics::Node| node.status.as_str() == "active";
         (positions.len() == 2 && first.partitions().assignments().nodes().all(is_active))
             .then_some(())
             .context("not yet")

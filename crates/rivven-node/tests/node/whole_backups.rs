@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::ensure;
-use rivven_cluster::{ClusterConfig, lifecycle::BackupVolume, unix_ms};
+use rivven_cluster::{ClusterConfig, lifecycle::BackupVolume, monitoring::unix_ms};
 use rivven_node::harness::Harness;
 
 use crate::{

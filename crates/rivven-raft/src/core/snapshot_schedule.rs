@@ -79,7 +79,10 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::{Fabric, KvCommand, KvStore, RaftNode, RaftStatus};
+    use crate::{
+        Fabric, RaftNode, RaftStatus,
+        keys::{KvCommand, KvStore},
+    };
 
     /// Time limit for the node to reach a state.
     const LIMIT: Duration = Duration::from_secs(60);

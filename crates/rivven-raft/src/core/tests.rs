@@ -16,8 +16,9 @@ use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::{
-    Fabric, KvCommand, KvStore, RaftNode, StateMachine as _,
+    Fabric, RaftNode, StateMachine as _,
     fabric::fabric_addr,
+    keys::{KvCommand, KvStore},
     service::tests::{call, node_and_peer},
     state::snapshot::{SnapshotData, Snapshots},
     types::{LogEntry, Member, Membership, Snapshot, SnapshotMeta, StoredMembership, log_id, vote},

@@ -18,7 +18,8 @@ use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    Fabric, KeyRange, KvCommand, KvCompare, KvOp, KvOpResult, KvResponse, KvStore, KvTxn, Lifetime, RaftNode,
+    Fabric, RaftNode,
+    keys::{KeyRange, KvCommand, KvCompare, KvOp, KvOpResult, KvResponse, KvStore, KvTxn, Lifetime},
 };
 
 type Node = RaftNode<KvStore>;
@@ -104,7 +105,7 @@ async fn many_proposals_at_once_are_applied_in_order_and_answered_each() {
     let network = MemoryNetwork::new();
     let nodes = group(&network).await;
     let client = client(&network, Role::Client);
-    let too_long = KvCommand::put("k".repeat(crate::MAX_KEY_BYTES + 1), "v");
+    let too_long = KvCommand::put("k".repeat(crate::keys::MAX_KEY_BYTES + 1), "v");
     let puts = (0..3_000).map(|i| match i {
         1_500 => too_long.clone(),
         _ => KvCommand::put("k", format!("{i}")),
@@ -260,7 +261,7 @@ async fn replies_too_large_for_one_answer_are_fetched() {
     let network = MemoryNetwork::new();
     let _nodes = group(&network).await;
     let client = client(&network, Role::Client);
-    let large = |i: u32| KvCommand::put(format!("k{i}"), vec![7; crate::MAX_VALUE_BYTES]);
+    let large = |i: u32| KvCommand::put(format!("k{i}"), vec![7; crate::keys::MAX_VALUE_BYTES]);
     for i in 0..8 {
         client.propose(large(i)).await.unwrap();
     }
@@ -277,7 +278,7 @@ async fn replies_too_large_for_one_answer_are_fetched() {
         let [KvOpResult::Range { entries, .. }] = results.as_slice() else {
             panic!("{results:?}");
         };
-        assert_eq!(entries[0].1.value.len(), crate::MAX_VALUE_BYTES);
+        assert_eq!(entries[0].1.value.len(), crate::keys::MAX_VALUE_BYTES);
     }
 }
 

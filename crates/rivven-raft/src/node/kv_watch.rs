@@ -49,7 +49,7 @@ const MAX_CHANGES_READ: usize = 1_024;
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use rivven_raft::{Fabric, KeyRange, KvCommand, KvStore, KvUpdate, RaftConfig, RaftNode, WatchFrom};
+/// use rivven_raft::{Fabric, keys::{KeyRange, KvCommand, KvStore, KvUpdate, WatchFrom}, RaftConfig, RaftNode};
 ///
 /// let config = RaftConfig {
 ///     node_id: 1,
@@ -334,7 +334,7 @@ mod tests {
     use rivven_raft_client::{ApplyCtx, KvUpdate};
 
     use super::*;
-    use crate::{KvCommand, KvOp, KvTxn};
+    use crate::keys::{KvCommand, KvOp, KvTxn};
 
     #[test]
     fn a_snapshot_comes_in_bounded_parts_that_together_are_the_range() {
@@ -347,7 +347,7 @@ mod tests {
             put(format!("a/{i:05}"), 10);
         }
         for i in 0..5 {
-            put(format!("b/{i}"), crate::MAX_VALUE_BYTES);
+            put(format!("b/{i}"), crate::keys::MAX_VALUE_BYTES);
         }
         put("c".into(), 1);
         let range = KeyRange::from_to("a/00001", "c");

@@ -5,16 +5,16 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use rivven_kv::Refusal;
 use rivven_raft_client::{
-    ProposeOptions,
-    submit::{Attempt, Attempting, Proposal, Proposer, SUPERSEDED_GRACE},
-};
-use rivven_raft_client::{
     FinalizeError, ProposeError, StateMachine,
     command::{LogCommand, Sender},
     error::leader_replaced,
     limits::ProposalLimits,
     system::{Needs, SystemCommand},
     wire::ProposeResponse,
+};
+use rivven_raft_client::{
+    ProposeOptions,
+    submit::{Attempt, Attempting, Proposal, Proposer, SUPERSEDED_GRACE},
 };
 use rivven_transport_rpc::CallError;
 use rivven_types::NodeId;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use rivven_raft_client::{
+    Digest, ProposeError, SessionId, StateMachine, command::Sender, limits::ProposalLimits,
+};
+use rivven_raft_client::{
     Session,
     session::Submitter,
     submit::{Attempting, Proposal, Proposer},
-};
-use rivven_raft_client::{
-    Digest, ProposeError, SessionId, StateMachine, command::Sender, limits::ProposalLimits,
 };
 use tokio::time::Instant;
 
@@ -19,7 +19,7 @@ pub(super) const SYSTEM_DEADLINE: Duration = Duration::from_secs(5);
 
 impl<S: StateMachine> RaftNode<S> {
     /// Opens a session that expires when it was not used for `ttl` of log time. `ttl` must be from
-    /// [`MIN_SESSION_TTL_MS`](crate::MIN_SESSION_TTL_MS) to [`MAX_SESSION_TTL_MS`](crate::MAX_SESSION_TTL_MS).
+    /// [`MIN_SESSION_TTL_MS`](crate::sessions::MIN_SESSION_TTL_MS) to [`MAX_SESSION_TTL_MS`](crate::sessions::MAX_SESSION_TTL_MS).
     ///
     /// # Errors
     /// Like [`Self::propose`]. The request is repeated while its outcome is unknown; a session opened by a lost

@@ -250,11 +250,11 @@ fn compressor(path: &Path) -> Option<&'static str> {
     }
 }
 
-/// [`verify_backup`](crate::verify_backup), which also proves that a node of the backup's cluster wrote it: one of
+/// [`verify_backup`](crate::recovery::verify_backup), which also proves that a node of the backup's cluster wrote it: one of
 /// `authorities` has issued the certificate that the backup is signed with.
 ///
 /// # Errors
-/// As [`verify_backup`](crate::verify_backup); [`OfflineError::BackupNotSigned`] and
+/// As [`verify_backup`](crate::recovery::verify_backup); [`OfflineError::BackupNotSigned`] and
 /// [`OfflineError::BackupNotAuthentic`].
 #[cfg(feature = "signed-backups")]
 pub fn verify_backup_from(file: &Path, authorities: &Authorities) -> Result<BackupReport, OfflineError> {

@@ -50,7 +50,7 @@ pub struct RestoreAs {
 /// stay blocked, for which level 10 of the feature `rivven` is finalised. The backup is
 /// first decoded as a state of `S` to check it. Blocks, and holds one state in memory.
 ///
-/// Pass the directory of a [`PartialDir`](crate::PartialDir), and finish it after success. An interrupted restore
+/// Pass the directory of a [`PartialDir`](crate::storage::PartialDir), and finish it after success. An interrupted restore
 /// then leaves no directory that a node could be started with.
 ///
 /// # Errors
@@ -141,11 +141,11 @@ pub(super) fn restore<'a>(
     .boxed()
 }
 
-/// [`restore_backup`](crate::restore_backup) of a backup that a node of its cluster wrote: one of `authorities` has
+/// [`restore_backup`](crate::recovery::restore_backup) of a backup that a node of its cluster wrote: one of `authorities` has
 /// issued the certificate that the backup is signed with.
 ///
 /// # Errors
-/// As [`restore_backup`](crate::restore_backup); [`OfflineError::BackupNotSigned`] and
+/// As [`restore_backup`](crate::recovery::restore_backup); [`OfflineError::BackupNotSigned`] and
 /// [`OfflineError::BackupNotAuthentic`].
 #[cfg(feature = "signed-backups")]
 pub async fn restore_backup_from<S: StateMachine>(

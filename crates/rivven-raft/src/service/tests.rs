@@ -16,7 +16,8 @@ use rivven_transport_rpc::{CallCtx, CallError, Transport};
 
 use super::*;
 use crate::{
-    Fabric, KvCommand, KvStore, RaftNode,
+    Fabric, RaftNode,
+    keys::{KvCommand, KvStore},
     types::{LogEntry, log_id, vote},
 };
 
@@ -153,7 +154,7 @@ async fn malformed_messages_are_refused_and_harm_nothing() {
     };
     assert_eq!(refusal(&peer, short).await, "malformed-request");
     // Limits also apply to forwarded proposals.
-    let long = KvCommand::put("k".repeat(crate::MAX_KEY_BYTES + 1), "v");
+    let long = KvCommand::put("k".repeat(crate::keys::MAX_KEY_BYTES + 1), "v");
     let long = WireProposal {
         namespace: NAMESPACE_APPLICATION,
         body: postcard::to_vec(&long).unwrap().into(),

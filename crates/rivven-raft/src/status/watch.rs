@@ -130,7 +130,7 @@ impl RaftWatch {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// use rivven_raft::{Fabric, KvStore, RaftConfig, RaftNode, StatusChange, StatusUpdate};
+    /// use rivven_raft::{Fabric, keys::KvStore, RaftConfig, RaftNode, monitoring::{StatusChange, StatusUpdate}};
     ///
     /// let config = RaftConfig {
     ///     node_id: 1,

@@ -2,7 +2,12 @@
 
 use std::{collections::BTreeMap, fs::File, io::Write as _, path::Path};
 
-use rivven_raft::{Backup, KvStore, NodeId, OfflineError, PartialDir, RestoreAs, restore_backup};
+use rivven_raft::{
+    Backup, NodeId,
+    keys::KvStore,
+    recovery::{OfflineError, RestoreAs, restore_backup},
+    storage::PartialDir,
+};
 use rivven_types::ClusterId;
 
 /// Id of the cluster created by a restore.

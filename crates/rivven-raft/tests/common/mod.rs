@@ -13,7 +13,8 @@ pub(crate) mod recorder;
 use std::{path::Path, time::Duration};
 
 use rivven_raft::{
-    Consistency, Fabric, KvCommand, KvStore, NodeDir, NodeId, RaftBuilder, RaftConfig, RaftNode, StateMachine,
+    Consistency, Fabric, NodeDir, NodeId, RaftBuilder, RaftConfig, RaftNode, StateMachine,
+    keys::{KvCommand, KvStore},
 };
 use rivven_types::ClusterId;
 

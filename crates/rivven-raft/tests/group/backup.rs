@@ -16,9 +16,14 @@ use crate::common::{
     *,
 };
 use rivven_raft::{
-    BackupReport, Consistency, Fabric, JoinAs, KeyRange, KvCommand, KvStore, KvWatchError, OfflineError,
-    PartialDir, REFOUNDING_GAP, RaftConfig, RaftNode, RefoundingCause, WatchFrom, restore_backup,
-    verify_backup, verify_backup_from,
+    Consistency, Fabric, RaftConfig, RaftNode,
+    keys::{KeyRange, KvCommand, KvStore, KvWatchError, WatchFrom},
+    membership::JoinAs,
+    recovery::{
+        BackupReport, OfflineError, REFOUNDING_GAP, RefoundingCause, restore_backup, verify_backup,
+        verify_backup_from,
+    },
+    storage::PartialDir,
 };
 use rivven_raft_store::{SNAPSHOT_END_BYTES, Trailer};
 use rivven_transport::{
@@ -243,7 +248,7 @@ async fn a_second_restore_of_a_backup_exceeds_the_numbers_of_the_first() {
         for _ in 0..rounds {
             put(&node, "k", "v").await;
             let granted = node.propose(KvCommand::GrantLease { ttl_ms: 60_000 }).await;
-            let Ok(rivven_raft::KvResponse::Leased { lease, .. }) = granted else {
+            let Ok(rivven_raft::keys::KvResponse::Leased { lease, .. }) = granted else {
                 panic!("{granted:?}");
             };
             let session = node.open_session(WAIT).await.unwrap().id();

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use rivven_raft::{Fabric, KvCommand, KvStore, MAX_KEY_BYTES, MAX_VALUE_BYTES, Outcome, ProposeOptions};
+use rivven_raft::{
+    Fabric, Outcome,
+    keys::{KvCommand, KvStore, MAX_KEY_BYTES, MAX_VALUE_BYTES},
+    sessions::ProposeOptions,
+};
 
 use crate::common::*;
 

@@ -3,7 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rivven_raft::{
-    ApplyCtx, Fabric, KvCommand, KvStore, RaftNode, StateMachine, internal::ClusterHooks as _,
+    ApplyCtx, Fabric, RaftNode, StateMachine,
+    internal::ClusterHooks as _,
+    keys::{KvCommand, KvStore},
 };
 
 use crate::common::*;

@@ -9,7 +9,10 @@ mod throttled;
 use std::{path::Path, time::Duration};
 
 use crate::common::*;
-use rivven_raft::{Consistency, Fabric, KvCommand, KvStore, NodeId, RaftNode};
+use rivven_raft::{
+    Consistency, Fabric, NodeId, RaftNode,
+    keys::{KvCommand, KvStore},
+};
 use tempfile::TempDir;
 
 async fn start_durable(fabric: &Fabric, root: &Path, node_id: NodeId, voters: u64) -> Node {

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use rivven_raft::{Fabric, KvCommand, KvStore, Outcome, ProposeOptions, RaftConfig, RaftNode, Role};
+use rivven_raft::{
+    Fabric, Outcome, RaftConfig, RaftNode, Role,
+    keys::{KvCommand, KvStore},
+    sessions::ProposeOptions,
+};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use rivven_raft::{
-    Consistency, Fabric, KvCommand, KvStore, MAX_VALUE_BYTES, Outcome, ProposeError, ProposeOptions,
-    ReadError,
+    Consistency, Fabric, Outcome, ProposeError, ReadError,
+    keys::{KvCommand, KvStore, MAX_VALUE_BYTES},
+    sessions::ProposeOptions,
 };
 use rivven_transport::LinkProfile;
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_raft::{Fabric, KvStore, MemoryNetwork, RaftConfig, RaftNode};
+use rivven_raft::{Fabric, RaftConfig, RaftNode, keys::KvStore, wiring::MemoryNetwork};
 use rivven_transport::{BootEpoch, ClusterId, InstanceId, LocalIdentity, Router};
 use tokio::time::Instant;
 

@@ -12,8 +12,9 @@ use std::{
 
 use crate::common::*;
 use rivven_raft::{
-    ApplyCtx, Consistency, Fabric, KvCommand, KvStore, NodeId, Outcome, RaftNode, RaftStatus, Role,
-    SimulatedDisk, StateMachine,
+    ApplyCtx, Consistency, Fabric, NodeId, Outcome, RaftNode, RaftStatus, Role, StateMachine,
+    keys::{KvCommand, KvStore},
+    storage::SimulatedDisk,
 };
 use tempfile::TempDir;
 use tokio::time::Instant;
@@ -135,7 +136,10 @@ async fn a_lone_node_loses_nothing_acknowledged_and_a_watch_goes_on_through_a_fu
     node.wait_for_leader(WAIT).await.unwrap();
     let mut acknowledged = Vec::new();
     let mut unknown = 0;
-    let mut watch = node.watch_kv(rivven_raft::KeyRange::all(), rivven_raft::WatchFrom::Revision(1));
+    let mut watch = node.watch_kv(
+        rivven_raft::keys::KeyRange::all(),
+        rivven_raft::keys::WatchFrom::Revision(1),
+    );
     for round in 0..12_u64 {
         disk.fill_after(3 + round * 2);
         for i in 0..40 {
@@ -171,7 +175,7 @@ async fn a_lone_node_loses_nothing_acknowledged_and_a_watch_goes_on_through_a_fu
         .value;
     let mut seen = Vec::new();
     while seen.last() != Some(&revision) {
-        let rivven_raft::KvUpdate::Changes { events } = watch.next().await.unwrap() else {
+        let rivven_raft::keys::KvUpdate::Changes { events } = watch.next().await.unwrap() else {
             panic!("no changes")
         };
         seen.extend(events.iter().map(|event| event.revision));

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use rivven_raft::{Consistency, Fabric, KvCommand, KvStore, RaftBuilder, RaftNode};
+use rivven_raft::{
+    Consistency, Fabric, RaftBuilder, RaftNode,
+    keys::{KvCommand, KvStore},
+};
 use rivven_transport::LinkProfile;
 use tokio::time::{Instant, sleep};
 

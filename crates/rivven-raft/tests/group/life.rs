@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use rivven_raft::{
-    ApplyCtx, Consistency, Fabric, KvCommand, KvStore, Outcome, RaftNode, Role, StateMachine, StatusChange,
-    StatusUpdate,
+    ApplyCtx, Consistency, Fabric, Outcome, RaftNode, Role, StateMachine,
+    keys::{KvCommand, KvStore},
+    monitoring::{StatusChange, StatusUpdate},
 };
 
 use crate::common::*;

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use rivven_raft::{
-    Consistency, Fabric, KvCommand, KvStore, NodeId, ProposeOptions, RaftBuilder, RaftConfig, RaftNode,
+    Consistency, Fabric, NodeId, RaftBuilder, RaftConfig, RaftNode,
+    keys::{KvCommand, KvStore},
+    sessions::ProposeOptions,
 };
 use rivven_transport::LinkProfile;
 use tokio::time::{Instant, sleep};

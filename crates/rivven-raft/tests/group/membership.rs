@@ -8,8 +8,11 @@ mod support;
 use std::{collections::BTreeSet, time::Duration};
 
 use rivven_raft::{
-    Fabric, JoinAs, KvCommand, MemberChange, MemberOptions, MemberRole, MemberStanding, MembershipEventKind,
-    MembershipView, Outcome, Role,
+    Fabric, Outcome, Role,
+    keys::KvCommand,
+    membership::{
+        JoinAs, MemberChange, MemberOptions, MemberRole, MemberStanding, MembershipEventKind, MembershipView,
+    },
 };
 
 use self::support::*;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_raft::{Fabric, JoinAs, KvStore, NodeId, RaftNode};
+use rivven_raft::{Fabric, NodeId, RaftNode, keys::KvStore, membership::JoinAs};
 use tokio::time::{Instant, sleep};
 
 use crate::common::*;

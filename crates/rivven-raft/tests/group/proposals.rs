@@ -3,8 +3,9 @@
 use std::{collections::BTreeMap, sync::atomic::AtomicUsize, time::Duration};
 
 use rivven_raft::{
-    ApplyCtx, Consistency, Fabric, KvCommand, KvResponse, KvStore, Outcome, RaftNode, StateMachine,
-    TransferError,
+    ApplyCtx, Consistency, Fabric, Outcome, RaftNode, StateMachine,
+    keys::{KvCommand, KvResponse, KvStore},
+    membership::TransferError,
 };
 use serde::{Deserialize, Serialize};
 

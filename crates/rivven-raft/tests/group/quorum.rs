@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use rivven_raft::{Fabric, MemberChange, MemberOptions, Role};
+use rivven_raft::{
+    Fabric, Role,
+    membership::{MemberChange, MemberOptions},
+};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::common::*;

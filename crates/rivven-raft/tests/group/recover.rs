@@ -4,7 +4,10 @@ use std::{fs, path::Path, time::Duration};
 
 use crate::common::*;
 use rivven_raft::{
-    Fabric, JoinAs, KvStore, NodeDir, NodeId, REFOUNDING_GAP, RefoundingCause, Role, plan_recovery, recover,
+    Fabric, NodeDir, NodeId, Role,
+    keys::KvStore,
+    membership::JoinAs,
+    recovery::{REFOUNDING_GAP, RefoundingCause, plan_recovery, recover},
 };
 use tempfile::TempDir;
 
@@ -171,8 +174,8 @@ async fn what_is_not_known_to_be_committed_is_kept() {
         .partition(|node| node.status().node_id == leader);
     shutdown(others).await;
     let lost = alone[0].propose_with(
-        rivven_raft::KvCommand::put("uncertain", "2"),
-        rivven_raft::ProposeOptions::within(Duration::from_millis(50)),
+        rivven_raft::keys::KvCommand::put("uncertain", "2"),
+        rivven_raft::sessions::ProposeOptions::within(Duration::from_millis(50)),
     );
     assert_eq!(lost.await.unwrap_err().outcome(), rivven_raft::Outcome::Unknown);
     shutdown(alone).await;

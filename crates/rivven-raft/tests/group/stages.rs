@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use metrics::set_default_local_recorder;
-use rivven_raft::{DiskPace, Fabric};
+use rivven_raft::{Fabric, storage::DiskPace};
 use tempfile::TempDir;
 use tokio::time::sleep;
 

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use rivven_raft::{DiskPace, Fabric, KvStore, NodeDir, RaftConfig, RaftNode, SimulatedDisk};
+use rivven_raft::{
+    Fabric, NodeDir, RaftConfig, RaftNode,
+    keys::KvStore,
+    storage::{DiskPace, SimulatedDisk},
+};
 use rivven_types::ClusterId;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};

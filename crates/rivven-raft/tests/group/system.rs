@@ -4,9 +4,13 @@ use std::{path::Path, time::Duration};
 
 use crate::common::*;
 use rivven_raft::{
-    ApplyCtx, Fabric, FinalizeError, KeyRange, KvCommand, KvOp, KvResponse, KvStore, KvTxn, KvUpdate,
-    KvWatch, KvWatchError, LeaseId, Lifetime, NodeId, ProposeError, RaftBuilder, RaftNode, StateMachine,
-    TICK_INTERVAL, WatchFrom,
+    ApplyCtx, Fabric, NodeId, ProposeError, RaftBuilder, RaftNode, StateMachine,
+    features::FinalizeError,
+    keys::{
+        KeyRange, KvCommand, KvOp, KvResponse, KvStore, KvTxn, KvUpdate, KvWatch, KvWatchError, LeaseId,
+        Lifetime, WatchFrom,
+    },
+    sessions::TICK_INTERVAL,
 };
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};

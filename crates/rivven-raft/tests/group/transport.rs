@@ -4,7 +4,10 @@ use std::{net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use rivven_raft::{Fabric, JoinAs, KvStore, MemoryNetwork, NodeDir, NodeId, PeerAddr, RaftBuilder, RaftNode};
+use rivven_raft::{
+    Fabric, NodeDir, NodeId, PeerAddr, RaftBuilder, RaftNode, keys::KvStore, membership::JoinAs,
+    wiring::MemoryNetwork,
+};
 use rivven_transport_rpc::{
     CallCtx, CallError, LocalIdentity, MethodSpec, Network, PeerIdentity, PeerStatus, Router, TransferPipe,
     TransferSpec, Transport,

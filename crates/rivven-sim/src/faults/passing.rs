@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster::MAX_VALUE_BYTES;
+use rivven_cluster::keys::MAX_VALUE_BYTES;
 use rivven_types::NodeId;
 use tokio::time::sleep;
 

@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use rivven_raft::{DiskPace, SimulatedDisk, TaskGroup};
+use rivven_raft::{
+    storage::{DiskPace, SimulatedDisk},
+    wiring::TaskGroup,
+};
 use rivven_types::{NodeId, internal::lock};
 use tokio::time::timeout;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_raft::MemoryNetwork;
+use rivven_raft::wiring::MemoryNetwork;
 use rivven_transport::LinkProfile;
 use rivven_types::NodeId;
 use tokio::{

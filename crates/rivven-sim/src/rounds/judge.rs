@@ -9,7 +9,11 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster::{ClusterHealth, HealthFinding, PartitionMap, Topic};
+use rivven_cluster::{
+    ClusterHealth,
+    monitoring::HealthFinding,
+    topics::{PartitionMap, Topic},
+};
 use rivven_types::NodeId;
 
 use crate::{Fault, faults::Sickness, machine::Machine};

@@ -6,7 +6,7 @@ use futures_util::{
     FutureExt as _,
     future::{BoxFuture, join_all},
 };
-use rivven_cluster::{Client, Cluster, MAX_VALUE_BYTES, Topic};
+use rivven_cluster::{Client, Cluster, keys::MAX_VALUE_BYTES, topics::Topic};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::judge::{Late, Target};

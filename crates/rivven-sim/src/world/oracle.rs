@@ -5,7 +5,11 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use rivven_cluster::{Check, Cluster, Lead, Partition, PartitionMap, Start, TopicId, TopicName};
+use rivven_cluster::{
+    Check, Cluster, Lead, TopicId,
+    duties::Start,
+    topics::{Partition, PartitionMap, TopicName},
+};
 use rivven_types::NodeId;
 
 use crate::{Trace, machine::Machine};

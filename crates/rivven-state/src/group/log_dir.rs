@@ -6,7 +6,11 @@ use futures_util::FutureExt as _;
 use rivven_cluster::{
     NodeId, disk,
     monitoring::unix_ms,
-    raft::{NodeDir, OfflineError, internal::create_log, recover},
+    raft::{
+        NodeDir,
+        internal::create_log,
+        recovery::{OfflineError, recover},
+    },
 };
 use rivven_cluster_metadata::states::StateRecord;
 

@@ -228,7 +228,7 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
-    use rivven_cluster::InstanceId;
+    use rivven_cluster::membership::InstanceId;
 
     use super::{MemberEdit::*, *};
 

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster::{disk, raft::DiskReserve, transport::TaskGroup};
+use rivven_cluster::{disk, raft::storage::DiskReserve, transport::TaskGroup};
 use rivven_types::internal::lock;
 use tokio::time::sleep;
 

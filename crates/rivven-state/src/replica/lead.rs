@@ -3,7 +3,7 @@
 use std::{future::pending, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use rivven_cluster::raft::Leadership;
+use rivven_cluster::raft::monitoring::Leadership;
 use rivven_cluster_metadata::states::StateRecord;
 use rivven_types::internal::lock;
 use tokio::time::{Instant, sleep};

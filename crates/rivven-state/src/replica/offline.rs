@@ -4,7 +4,7 @@ use std::{io, path::Path};
 
 use rivven_cluster::{
     disk::{self, File},
-    raft::{NodeDir, check_dir},
+    raft::{NodeDir, recovery::check_dir},
 };
 
 use super::files;

@@ -2,7 +2,7 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use rivven_cluster::{Consistency, NodeId, RaftNode, Role, services::BackupPart};
+use rivven_cluster::{Consistency, NodeId, RaftNode, monitoring::Role, services::BackupPart};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::data::{Purpose, Replica};

@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc};
 use bytes::Bytes;
 use rivven_cluster::{
     Consistency, Outcome, RaftNode,
-    raft::{ProposeError, ProposeOptions},
+    raft::{ProposeError, sessions::ProposeOptions},
 };
 use rivven_types::internal::lock;
 use tokio::time::Instant;

@@ -116,7 +116,12 @@ async fn a_ledger_is_streamed_to_an_empty_replica_and_into_a_backup() {
     assert_eq!(code(first.propose(salary(0)).await), "not-running");
     let file = rig.path().join("backup");
     std::fs::write(&file, bytes).unwrap();
-    assert!(rivven_cluster::raft::verify_backup(&file).unwrap().states["ledger"] > 60 * 60_000);
+    assert!(
+        rivven_cluster::raft::recovery::verify_backup(&file)
+            .unwrap()
+            .states["ledger"]
+            > 60 * 60_000
+    );
     let new = Rig::new(1);
     offline::restore_from_any_signer(new.config(1), &file)
         .await

@@ -1,6 +1,6 @@
 //! Interpretation of answers: the contents of keys that they imply.
 
-use rivven_raft::{KvOpResult, KvResponse};
+use rivven_raft::keys::{KvOpResult, KvResponse};
 
 use super::{Request, Seen};
 use crate::sim::{

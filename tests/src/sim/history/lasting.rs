@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rivven_raft::{KvReadError, KvStore};
+use rivven_raft::keys::{KvReadError, KvStore};
 
 use super::{once_of, text_of, value_of};
 use crate::sim::linear::{Content, Key};
@@ -71,7 +71,7 @@ impl Lasting {
 
 #[cfg(test)]
 mod tests {
-    use rivven_raft::{ApplyCtx, KvCommand, StateMachine};
+    use rivven_raft::{ApplyCtx, StateMachine, keys::KvCommand};
 
     use super::*;
     use crate::sim::history::bytes_of;

@@ -2,7 +2,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_raft::{InstanceId, JoinAs, KvStore, NodeDir, NodeId, PeerAddr, RaftConfig, RaftNode};
+use rivven_raft::{
+    NodeDir, NodeId, PeerAddr, RaftConfig, RaftNode,
+    keys::KvStore,
+    membership::{InstanceId, JoinAs},
+};
 use rivven_sim::internal::Boot;
 use rivven_transport::{LocalIdentity, Router, Transport};
 use rivven_types::ClusterId;

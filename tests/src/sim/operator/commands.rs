@@ -8,9 +8,11 @@ use operator_scenarios::{
     program::{TOPIC, TOPIC_SETTINGS},
 };
 use rivven_cluster::{
-    Cluster, MemberChange, MemberOptions, PlanOptions, TopicChange, TopicSpec,
+    Cluster, TopicSpec,
     advice::{Action, ActionKind},
+    membership::{MemberChange, MemberOptions},
     offline,
+    topics::{PlanOptions, TopicChange},
 };
 use rivven_log::{LogClient, SetAside};
 use rivven_sim::{Host, Volume};

@@ -1,6 +1,6 @@
 //! Scripts with membership changes.
 
-use rivven_raft::{MemberChange, NodeId};
+use rivven_raft::{NodeId, membership::MemberChange};
 use rivven_transport::LinkProfile;
 use tokio::time::{Instant, sleep};
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use kafka_protocol::{ResponseError, messages::BrokerId, protocol::StrBytes};
-use rivven_cluster::{Cluster, NodeId, PartitionMap, TopicId};
+use rivven_cluster::{Cluster, NodeId, TopicId, topics::PartitionMap};
 use rivven_group::{Group, GroupError, Groups, PartitionId};
 use rivven_log::{LogClient, LogError, PartitionLog};
 use uuid::Uuid;

@@ -10,7 +10,10 @@ use kafka_protocol::{
         metadata_response::{MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic},
     },
 };
-use rivven_cluster::{Consistency, Node, Partition, TopicRef};
+use rivven_cluster::{
+    Consistency,
+    topics::{Node, Partition, TopicRef},
+};
 
 use crate::broker::{Broker, ENDPOINT, broker_id, code, text, topic_of, uuid_of};
 

@@ -12,8 +12,9 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rivven_cluster::{
-    ClusterHealth, HealthFinding, HealthState, NodeId, ProblemKind,
+    ClusterHealth, HealthState, NodeId,
     advice::{Action, ActionKind},
+    monitoring::{HealthFinding, ProblemKind},
 };
 use rivven_types::internal::SplitMix64;
 use tokio::time::{Instant, sleep};

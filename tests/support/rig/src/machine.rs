@@ -6,7 +6,10 @@ use futures_util::future::BoxFuture;
 use rivven_cluster::{
     Cluster, NodeId, StartError,
     disk::SimulatedFiles,
-    raft::{DiskPace, MemoryNetwork, SimulatedDisk},
+    raft::{
+        storage::{DiskPace, SimulatedDisk},
+        wiring::MemoryNetwork,
+    },
     simulation,
 };
 use rivven_sim::{

@@ -10,9 +10,11 @@ use std::{
 
 use futures_util::future::{join_all, try_join_all};
 use rivven_cluster::{
-    Client, ClientConfig, Cluster, ClusterConfig, DataPlane, MetadataOnly, NodeId, PeerAddr, Renewal,
-    StartError, identity, offline,
-    raft::MemoryNetwork,
+    Client, ClientConfig, Cluster, ClusterConfig, DataPlane, NodeId, PeerAddr, StartError,
+    configuration::Renewal,
+    duties::MetadataOnly,
+    identity, offline,
+    raft::wiring::MemoryNetwork,
     simulation,
     transport::{BootEpoch, InstanceId, LinkProfile, LocalIdentity, Router},
 };

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
-use rivven_cluster::{HealthState, ProblemKind};
+use rivven_cluster::{HealthState, monitoring::ProblemKind};
 
 use super::finding::Finding;
 use crate::files::Files;

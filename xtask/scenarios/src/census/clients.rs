@@ -9,8 +9,9 @@ use std::{
 use anyhow::{Context as _, Result, anyhow};
 use futures_util::future::try_join_all;
 use rivven_cluster::{
-    Client, ClientConfig, KeyRange, Lifetime, NodeId, WatchFrom,
+    Client, ClientConfig, NodeId,
     identity::{CertificateAuthority, Label, NodeIdentity, Subject, issue_node},
+    keys::{KeyRange, Lifetime, WatchFrom},
 };
 use rivven_consumer::{Consumer, ConsumerOptions};
 use rivven_group::Groups;

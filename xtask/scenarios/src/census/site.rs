@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use rivven_cluster::{AuditTarget, NodeId};
+use rivven_cluster::{NodeId, configuration::AuditTarget};
 use rivven_node::{
     client::AdminClient,
     harness::{Harness, HarnessOptions, Machine as _},

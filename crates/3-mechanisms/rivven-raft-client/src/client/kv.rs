@@ -1,9 +1,9 @@
 //! Reads of a [`KvStore`] by a client.
 
+use crate::{Consistency, Read, ReadError, StateMachine};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use rivven_kv::{KeyRange, KvAnswer, KvEntry, KvLease, KvPage, KvQuery, KvStore, LeaseId, Refusal};
-use crate::{Consistency, Read, ReadError, StateMachine};
 use rivven_types::internal::encoding;
 use serde::{Serialize, de::DeserializeOwned};
 

@@ -2,13 +2,13 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use futures_util::Stream;
-use rivven_kv::{ChangePosition, KeyRange, KvAnswer, KvEvent, KvQuery, KvStore};
 use crate::{
     Consistency, KvUpdate, KvWatchError, ReadError, StateMachine, WatchFrom,
     error::OTHER_FOUNDING,
     watch::{SNAPSHOT_KEYS, wire::WatchPoll},
 };
+use futures_util::Stream;
+use rivven_kv::{ChangePosition, KeyRange, KvAnswer, KvEvent, KvQuery, KvStore};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},

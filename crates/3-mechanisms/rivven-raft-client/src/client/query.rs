@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::{FutureExt as _, future::BoxFuture};
-use rivven_kv::Refusal;
 use crate::{
     Consistency, Read, ReadError,
     error::{leader_replaced, not_leader, read_error},
     wire::{Query, RelayQuery, WireQuery, WireQueryResponse, WireWait},
 };
+use bytes::Bytes;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use rivven_kv::Refusal;
 use rivven_transport_rpc::{CallCtx, CallError};
 use tokio::time::Instant;
 

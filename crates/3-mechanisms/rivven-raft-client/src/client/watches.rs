@@ -11,9 +11,9 @@ use std::{
     time::Duration,
 };
 
+use crate::watch::wire::{PollPosition, PollWatches, WatchAnswer, WatchPoll, WatchResults};
 use futures_util::{StreamExt as _, stream::FuturesOrdered};
 use rivven_kv::{ChangePosition, KeyRange, Refusal};
-use crate::watch::wire::{PollPosition, PollWatches, WatchAnswer, WatchPoll, WatchResults};
 use rivven_transport_rpc::{CallCtx, CallError, Transport};
 use rivven_types::{NodeId, internal::lock};
 use tokio::{

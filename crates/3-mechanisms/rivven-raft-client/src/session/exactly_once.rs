@@ -11,11 +11,11 @@ use std::{
     time::Duration,
 };
 
-use futures_util::FutureExt as _;
 use crate::{
     MAX_SESSION_TTL_MS, MIN_SESSION_TTL_MS, ProposeError, SessionId, StateMachine,
     system::{SystemCommand, SystemResponse},
 };
+use futures_util::FutureExt as _;
 use rivven_transport_rpc::Outcome;
 use tokio::time::{Instant, timeout};
 

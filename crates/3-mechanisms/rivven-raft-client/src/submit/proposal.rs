@@ -2,14 +2,14 @@
 
 use std::{fmt, time::Duration};
 
-use bytes::Bytes;
-use rivven_kv::Refusal;
 use crate::{
     MAX_COMMAND_BYTES, ProposeError, SessionId, StateMachine,
     command::{self, ClientCommand, Namespace, Sender},
     limits::ProposalLimits,
     system::{Needs, Reply, SessionTag, SystemCommand, SystemResponse},
 };
+use bytes::Bytes;
+use rivven_kv::Refusal;
 use rivven_transport_rpc::decode::{self, DecodeError};
 use rivven_types::internal::encoding;
 use serde::de::DeserializeOwned;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use rivven_cluster_client::WriteError;
-use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_cluster_metadata::{ApiTokenRefusal, api_tokens::ApiTokenCommand, machine::OpResponse, op::Op};
-use rivven_raft::ProposeOptions;
+use rivven_cluster_runtime::raft_handle::RaftHandle;
+use rivven_raft::sessions::ProposeOptions;
 use rivven_transport_rpc::internal::now_s;
 use tokio::time::sleep;
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use rivven_cluster_client::ReadError;
-use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_cluster_metadata::join_tokens::TokenCommand;
+use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_raft::Consistency;
 use rivven_transport::join::{IssuedToken, TokenRefusal};
 use rivven_transport_rpc::internal::unix_ms;

@@ -3,8 +3,8 @@
 use std::{sync::Weak, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_cluster_metadata::join_tokens::TokenCommand;
+use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_raft::Consistency;
 use rivven_transport::join::{KeyHash, MemoryLedger, TokenId, TokenLedger, TokenRefusal};
 use rivven_transport_rpc::internal::unix_ms;

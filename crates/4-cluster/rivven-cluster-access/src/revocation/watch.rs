@@ -6,11 +6,11 @@ use std::{
 };
 
 use rivven_cluster_client::WriteError;
-use rivven_cluster_runtime::{audit::own::OwnEntries as _, context::Context, raft_handle::RaftHandle};
 use rivven_cluster_metadata::{
     RevokeRefusal, certificates::CertificateCommand, machine::OpResponse, op::Op, published::Published,
 };
-use rivven_raft::{ProposeOptions, RIVVEN_FEATURE};
+use rivven_cluster_runtime::{audit::own::OwnEntries as _, context::Context, raft_handle::RaftHandle};
+use rivven_raft::{features::RIVVEN_FEATURE, sessions::ProposeOptions};
 use rivven_transport::{
     Transport,
     identity::{CLOCK_TOLERANCE_S, CertificateRecord, PresentedCertificate, Revocations},

@@ -36,12 +36,12 @@ impl Choice for AuditTarget {
 /// Audit log: who changed what, from where, and with what outcome.
 ///
 /// ```
-/// use rivven_cluster::{AuditTarget, ClusterConfig};
+/// use rivven_cluster::{configuration::AuditTarget, ClusterConfig};
 /// let mut config = ClusterConfig::new(2);
 /// config.audit.target = Some(AuditTarget::File);
 /// config.audit.keys = Some(true);
 /// config.validate()?;
-/// # Ok::<(), rivven_cluster::ConfigError>(())
+/// # Ok::<(), rivven_cluster::configuration::ConfigError>(())
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]

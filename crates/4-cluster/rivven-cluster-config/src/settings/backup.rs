@@ -19,7 +19,7 @@ const DEFAULT_KEEP: u32 = 7;
 /// config.backup.dir = Some("/backups".into());
 /// config.backup.interval_minutes = Some(60);
 /// config.validate()?;
-/// # Ok::<(), rivven_cluster::ConfigError>(())
+/// # Ok::<(), rivven_cluster::configuration::ConfigError>(())
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// let mut config = ClusterConfig::new(2);
 /// config.founding.founders = Some(3);
 /// config.validate()?;
-/// # Ok::<(), rivven_cluster::ConfigError>(())
+/// # Ok::<(), rivven_cluster::configuration::ConfigError>(())
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]

@@ -7,7 +7,7 @@ use std::{
     str::FromStr,
 };
 
-use rivven_raft::{MemberRole, Replace};
+use rivven_raft::membership::{MemberRole, Replace};
 use rivven_types::PeerAddr;
 
 use super::{

@@ -3,9 +3,9 @@
 
 use std::{sync::Arc, time::Duration};
 
+use rivven_cluster_metadata::published::Published;
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::context::Context;
-use rivven_cluster_metadata::published::Published;
 use rivven_partition::{InSyncRule, PartitionMap, Usage};
 use tokio::{
     sync::watch,

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use rivven_cluster_runtime::context::Context;
 use rivven_cluster_metadata::published::Published;
+use rivven_cluster_runtime::context::Context;
 use rivven_partition::PartitionMap;
 use rivven_transport::Router;
 use tokio::time::{Instant, sleep};

@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use rivven_cluster_client::WriteError;
+use rivven_cluster_metadata::machine::ClusterState;
 use rivven_cluster_peers::hand_over::Reason;
 use rivven_cluster_runtime::status::Stage;
-use rivven_cluster_metadata::machine::ClusterState;
 use rivven_partition::{Node, NodeStatus, PartitionCommand};
 use rivven_raft::{Consistency, RaftNode, Role};
 use rivven_transport::Router;

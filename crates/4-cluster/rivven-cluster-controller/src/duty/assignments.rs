@@ -6,9 +6,9 @@ use std::sync::{
 };
 
 use rivven_cluster_client::Lapsed;
+use rivven_cluster_metadata::published::Published;
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, status::Stage};
-use rivven_cluster_metadata::published::Published;
 use rivven_partition::{LeaderEpoch, PartitionMap, Start};
 use rivven_transport::TaskGroup;
 use tokio::{

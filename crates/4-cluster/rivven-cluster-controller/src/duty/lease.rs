@@ -11,9 +11,9 @@ use std::{
 use arc_swap::ArcSwapOption;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster_client::Lapsed;
+use rivven_cluster_metadata::published::Published;
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::raft_handle::RaftHandle;
-use rivven_cluster_metadata::published::Published;
 use rivven_partition::{LeaderEpoch, PartitionMap, Start};
 use rivven_raft::{Consistency, ReadError, internal::ClusterHooks as _};
 use rivven_types::NodeId;

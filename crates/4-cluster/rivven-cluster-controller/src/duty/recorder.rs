@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use rivven_cluster_runtime::{ProblemKind, context::Context, raft_handle::RaftHandle};
 use rivven_partition::{PartitionMap, ReplicaCommand};
-use rivven_raft::RIVVEN_FEATURE;
+use rivven_raft::features::RIVVEN_FEATURE;
 use rivven_transport_rpc::internal::unix_ms;
 use tokio::time::sleep;
 

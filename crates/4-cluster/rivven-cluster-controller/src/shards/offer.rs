@@ -3,10 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use rivven_cluster_client::{Kv, WriteError};
-use rivven_cluster_runtime::{raft_handle::RaftHandle, status::Stage};
 use rivven_cluster_metadata::machine::ClusterState;
+use rivven_cluster_runtime::{raft_handle::RaftHandle, status::Stage};
 use rivven_partition::{PartitionError, Start, TopicSpec};
-use rivven_raft::{Consistency, RIVVEN_FEATURE};
+use rivven_raft::{Consistency, features::RIVVEN_FEATURE};
 use rivven_types::internal::lock;
 use tokio::time::sleep;
 

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Durat
 
 use futures_util::FutureExt as _;
 use rivven_cluster_client::{Lapsed, requester::NodeRequester};
-use rivven_cluster_runtime::{context::Context, status::Stage};
 use rivven_cluster_metadata::published::Published;
+use rivven_cluster_runtime::{context::Context, status::Stage};
 use rivven_transport::{Lifecycle, Rejection, TaskGroup};
 use rivven_transport_rpc::internal::Phases as _;
 use rivven_types::internal::lock;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_partition::{NodeStatus, PartitionMap, Start, TopicId, TopicRef};
-use rivven_raft::{KvEntry, KvStore};
+use rivven_raft::keys::{KvEntry, KvStore};
 use rivven_types::NodeId;
 
 const PREFIX: &str = "rivven/shards/";

@@ -12,7 +12,7 @@ use rivven_cluster_runtime::{
     BuiltInRows, ProblemKind, ServiceFinding, ServiceStatus, context::Context, founding::Sides,
 };
 use rivven_partition::PartitionState;
-use rivven_raft::{Outcomes, RaftNode, RaftStatus};
+use rivven_raft::{RaftNode, RaftStatus, monitoring::Outcomes};
 use rivven_transport::{
     Rejection, Router,
     internal::{AuthorityRecord, IdentityDetails as _},

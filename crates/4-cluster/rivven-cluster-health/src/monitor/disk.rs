@@ -9,7 +9,7 @@ use std::{
 
 use rivven_cluster_runtime::{ProblemKind, context::Context};
 use rivven_disk::{File, FileSystem};
-use rivven_raft::{DiskReserve, DiskUsage};
+use rivven_raft::storage::{DiskReserve, DiskUsage};
 use rivven_transport::TaskGroup;
 use rivven_types::internal::lock;
 use tokio::time::{Instant, sleep};

@@ -8,8 +8,8 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_cluster_metadata::published::Published;
+use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_transport::{CallCtx, CallError, PeerIdentity, Router, methods};
 use rivven_types::{NodeId, internal::lock};
 use serde::{Deserialize, Serialize};

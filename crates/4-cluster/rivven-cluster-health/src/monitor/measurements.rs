@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rivven_cluster_runtime::TotalUse;
 use rivven_partition::PartitionMap;
-use rivven_raft::DiskUsage;
+use rivven_raft::storage::DiskUsage;
 
 /// Numbers about a node and its view of the cluster, for monitoring. From `Cluster::measure`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

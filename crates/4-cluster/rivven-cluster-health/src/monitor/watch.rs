@@ -8,7 +8,7 @@ use std::{
 };
 
 use rivven_cluster_runtime::{ClusterStatus, Phase, status::Stage};
-use rivven_raft::{RaftNode, RaftWatch};
+use rivven_raft::{RaftNode, monitoring::RaftWatch};
 use tokio::{sync::watch, time::sleep};
 
 use crate::monitor::Monitor;

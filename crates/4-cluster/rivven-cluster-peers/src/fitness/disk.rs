@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_raft::{LogActivity, SimulatedDisk};
+use rivven_raft::storage::{LogActivity, SimulatedDisk};
 use rivven_types::internal::lock;
 use tokio::time::Instant;
 

@@ -3,10 +3,14 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use rivven_cluster_runtime::context::Context;
 use rivven_cluster_metadata::published::Published;
+use rivven_cluster_runtime::context::Context;
 use rivven_partition::NodeStatus;
-use rivven_raft::{Leadership, RaftWatch, Role, internal::skipped_heartbeats};
+use rivven_raft::{
+    Role,
+    internal::skipped_heartbeats,
+    monitoring::{Leadership, RaftWatch},
+};
 use rivven_swim::MemberState;
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep_until, timeout};

@@ -14,8 +14,8 @@ use futures_util::{
     future::{Fuse, FusedFuture as _},
     stream::FuturesUnordered,
 };
-use rivven_cluster_runtime::ProblemKind;
 use rivven_cluster_metadata::machine::ClusterState;
+use rivven_cluster_runtime::ProblemKind;
 use rivven_partition::Start;
 use rivven_raft::RaftNode;
 use rivven_transport::{CallCtx, CallError, Rejection, Router, methods};

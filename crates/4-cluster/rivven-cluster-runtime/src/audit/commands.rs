@@ -2,8 +2,8 @@
 
 use rivven_cluster_metadata::{machine::OpResponse, op::Op};
 use rivven_raft::{
-    CommandObserver, KeyRange, KvCommand, KvOp, KvQuery, KvResponse, ObservedCommand, ObservedResult,
-    OwnChange,
+    keys::{KeyRange, KvCommand, KvOp, KvQuery, KvResponse},
+    monitoring::{CommandObserver, ObservedCommand, ObservedResult, OwnChange},
 };
 use rivven_types::internal::encoding;
 
@@ -132,7 +132,7 @@ fn range_text(range: &KeyRange) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rivven_raft::{KvCompare, KvTxn};
+    use rivven_raft::keys::{KvCompare, KvTxn};
 
     use super::*;
 

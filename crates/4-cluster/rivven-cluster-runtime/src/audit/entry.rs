@@ -1,7 +1,7 @@
 //! [`AuditEntry`]: one action, and its line in the audit log.
 
 use data_encoding::HEXLOWER;
-use rivven_raft::ObservedResult;
+use rivven_raft::monitoring::ObservedResult;
 use rivven_transport::{
     TraceContext,
     identity::{Principal, date_text},

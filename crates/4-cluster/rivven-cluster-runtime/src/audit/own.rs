@@ -1,7 +1,10 @@
 //! Entries for what the cluster and its nodes change without a request of a client or operator.
 
 use data_encoding::HEXLOWER;
-use rivven_raft::{MembershipEventKind, ObservedResult, OwnChange};
+use rivven_raft::{
+    membership::MembershipEventKind,
+    monitoring::{ObservedResult, OwnChange},
+};
 use rivven_transport::{identity::CertificateRecord, issuer::Issuance};
 use serde_json::json;
 

@@ -21,7 +21,7 @@ pub enum BackupError {
     },
     /// No quorum confirmed the commit index to include, or the snapshot could not be written.
     #[error(transparent)]
-    Raft(#[from] rivven_raft::BackupError),
+    Raft(#[from] rivven_raft::recovery::BackupError),
     /// This node cannot add a state of `rivven-state`. Ask another node, or make room in the data directory.
     #[error(
         "the states cannot be backed up: {cause}; mend that, ask another node, or save the rest with `--without-states`"

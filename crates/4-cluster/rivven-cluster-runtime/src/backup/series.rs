@@ -8,7 +8,7 @@ use std::{
 };
 
 use rivven_disk::{File, remove, rename};
-use rivven_raft::{BackupReport, LogPosition, OfflineError, verify_backup};
+use rivven_raft::recovery::{BackupReport, LogPosition, OfflineError, verify_backup};
 use rivven_types::{ClusterId, NodeId};
 
 use super::names::{BackupName, Lacked, prefix, surplus, writer_of};

@@ -5,7 +5,9 @@ use std::{sync::Arc, time::Duration};
 use rivven_cluster_metadata::{machine::ClusterState, published::Published};
 use rivven_partition::NodeStatus;
 use rivven_raft::{
-    JoinAs, JoinRequest, MemberError, MemberRefusal, RaftNode, ask_to_join, internal::ask_in_turn,
+    RaftNode,
+    internal::ask_in_turn,
+    membership::{JoinAs, JoinRequest, MemberError, MemberRefusal, ask_to_join},
 };
 use rivven_types::{NodeId, internal::Backoff};
 use tokio::time::sleep;

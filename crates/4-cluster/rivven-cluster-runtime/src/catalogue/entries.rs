@@ -24,7 +24,7 @@ macro_rules! catalogue {
         /// Entry of the catalogue of problems: code, title, cause and remedy.
         ///
         /// ```
-        /// use rivven_cluster::ProblemKind;
+        /// use rivven_cluster::monitoring::ProblemKind;
         ///
         /// let kind = ProblemKind::from_code("disk-full");
         /// assert_eq!(kind, Some(ProblemKind::DiskFull));

@@ -2,8 +2,8 @@
 
 use rivven_cluster_metadata::{machine::ClusterState, published::Published};
 use rivven_raft::{
-    MemberChange, MemberChanged, MemberError, MemberOptions, MembershipPlan, MembershipView, Outcome,
-    RaftNode,
+    Outcome, RaftNode,
+    membership::{MemberChange, MemberChanged, MemberError, MemberOptions, MembershipPlan, MembershipView},
 };
 use rivven_types::NodeId;
 

@@ -11,7 +11,7 @@ use rivven_cluster_metadata::{
     op::Op,
     published::Published,
 };
-use rivven_raft::{ProposeOptions, RIVVEN_FEATURE, RaftNode};
+use rivven_raft::{RaftNode, features::RIVVEN_FEATURE, sessions::ProposeOptions};
 use rivven_transport_rpc::admission::Admission;
 use rivven_types::{NodeId, internal::lock};
 use tokio::time::sleep;

@@ -12,8 +12,10 @@ use rivven_cluster_metadata::{
     op::Op,
 };
 use rivven_raft::{
-    Consistency, KeyRange, KvStore, KvUpdate, KvWatch, KvWatchError, ProposeOptions, WatchFrom,
+    Consistency,
     internal::ClusterHooks as _,
+    keys::{KeyRange, KvStore, KvUpdate, KvWatch, KvWatchError, WatchFrom},
+    sessions::ProposeOptions,
 };
 
 use super::RaftHandle;

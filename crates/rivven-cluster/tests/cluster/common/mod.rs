@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 pub(crate) use cluster_rig::{Rig, TIMEOUT, ready};
-use rivven_cluster::{Cluster, ClusterConfig, NodeId, StartError, TopicRef};
+use rivven_cluster::{Cluster, ClusterConfig, NodeId, StartError, topics::TopicRef};
 
 /// Founders on loopback, with the settings of these tests.
 pub(crate) fn new_rig(founders: u64) -> Rig {

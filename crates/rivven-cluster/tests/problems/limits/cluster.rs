@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use cluster_rig::Rig;
 use rivven_cluster::{
-    HealthState, MemberChange, MemberOptions, NodeId, ProblemKind, TopicSpec,
+    HealthState, NodeId, TopicSpec,
     identity::Access,
+    membership::{MemberChange, MemberOptions},
+    monitoring::ProblemKind,
     partition::{PartitionCommand, PartitionState},
 };
 

@@ -1,6 +1,9 @@
 //! Limits of keys, values and commands.
 
-use rivven_cluster::{Consistency, KvOp, KvTxn, Lifetime, WriteError};
+use rivven_cluster::{
+    Consistency, KvTxn, WriteError,
+    keys::{KvOp, Lifetime},
+};
 
 use super::{HOUR, Limit};
 use crate::operator::healthy_cluster;

@@ -6,9 +6,11 @@ use bytes::Bytes;
 use cluster_rig::Rig;
 use futures_util::future::try_join_all;
 use rivven_cluster::{
-    Consistency, KvCommand, KvResponse, KvStore, Lifetime, ProblemKind, ReadError, WriteError,
+    Consistency, ReadError, WriteError,
     identity::{Access, Principal},
-    raft::{self, KvQuotas},
+    keys::{KvCommand, KvResponse, KvStore, Lifetime},
+    monitoring::ProblemKind,
+    raft::{self, keys::KvQuotas},
 };
 
 use super::{

@@ -9,7 +9,7 @@
 
 use std::cmp::Reverse;
 
-use rivven_cluster::GroupStatus;
+use rivven_cluster::monitoring::GroupStatus;
 
 use crate::groups::scan::GroupInfo;
 

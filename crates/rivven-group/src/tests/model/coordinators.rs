@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{KvCommand, KvOp, KvResponse, KvTxn};
+use rivven_cluster::{
+    KvTxn,
+    keys::{KvCommand, KvOp, KvResponse},
+};
 
 use super::{Call, Clock, GROUP, Message, SESSION, TOPICS, World};
 use crate::{

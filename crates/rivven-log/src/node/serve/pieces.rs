@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
-use rivven_cluster::PartitionMap;
+use rivven_cluster::topics::PartitionMap;
 use rivven_types::internal::lock;
 use tokio::{
     sync::oneshot,

@@ -1,6 +1,6 @@
 //! The rules of the cluster for one partition, as `docs/design/partition.md` states them.
 
-use rivven_cluster::{LeaderEpoch, PartitionEpoch, Start};
+use rivven_cluster::{LeaderEpoch, duties::Start, topics::PartitionEpoch};
 
 /// `min-in-sync-replicas`.
 pub(super) const MIN_IN_SYNC: usize = 2;

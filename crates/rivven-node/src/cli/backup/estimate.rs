@@ -2,7 +2,7 @@
 
 use std::{num::NonZeroUsize, path::Path, time::Duration};
 
-use rivven_cluster::{lifecycle::BackupRun, unix_ms};
+use rivven_cluster::{lifecycle::BackupRun, monitoring::unix_ms};
 use rivven_log::{LogClient, LogError, PartitionLog};
 use serde_json::json;
 

@@ -6,7 +6,8 @@ use rivven_backup::SavedTopic;
 use rivven_cluster::{
     identity::date_text,
     lifecycle::{BackupRun, SavedBackup},
-    offline, unix_ms,
+    monitoring::unix_ms,
+    offline,
 };
 use serde::Serialize;
 use serde_json::json;

@@ -9,10 +9,9 @@ use std::{
 use clap::Args;
 use rivven_backup::{ArchiveError, Progress, Saved};
 use rivven_cluster::{
-    NodeHealth,
     disk::{self, File},
     lifecycle::{BackupKind, BackupNote, BackupOutlook, BackupRun, BackupSeries, BackupVolume, SavedBackup},
-    unix_ms,
+    monitoring::{NodeHealth, unix_ms},
 };
 use serde_json::json;
 

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use clap::Args;
 use rivven_admin::MemberAuthoritiesBody;
-use rivven_cluster::TrustChange;
+use rivven_cluster::access::TrustChange;
 use rivven_transport::identity::{IdentityError, Rotation, RotationStage};
 
 use self::{

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Subcommand;
 use rivven_admin::{SettingBody, SettingsBody};
-use rivven_cluster::SettingKey;
+use rivven_cluster::topics::SettingKey;
 
 use crate::cli::{
     args::{AskArgs, ChangeArgs},

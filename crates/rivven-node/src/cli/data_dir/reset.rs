@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::Args;
-use rivven_cluster::{disk, raft::NodeDirError, unix_ms};
+use rivven_cluster::{disk, monitoring::unix_ms, raft::storage::NodeDirError};
 
 use crate::cli::{
     failure::{Failure, not_written},

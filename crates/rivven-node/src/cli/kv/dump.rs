@@ -4,7 +4,7 @@
 use std::ops::{Not, Range};
 
 use data_encoding::BASE64;
-use rivven_cluster::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use rivven_cluster::keys::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 /// Prefix of the keys that the cluster itself uses. These keys contain ids and revisions, which would mean something

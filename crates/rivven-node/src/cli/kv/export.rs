@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::Args;
-use rivven_cluster::{Consistency, KeyRange, advice::shell_quoted, offline};
+use rivven_cluster::{Consistency, advice::shell_quoted, keys::KeyRange, offline};
 
 use super::{
     connection::{ConnectArgs, with_kv},

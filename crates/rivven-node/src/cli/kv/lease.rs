@@ -6,7 +6,10 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use rivven_cluster::{Consistency, KeyRange, Kv, KvLease, LeaseId};
+use rivven_cluster::{
+    Consistency, Kv,
+    keys::{KeyRange, KvLease, LeaseId},
+};
 use serde::Serialize;
 use serde_json::json;
 

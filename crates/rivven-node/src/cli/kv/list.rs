@@ -3,7 +3,10 @@
 use clap::Args;
 use comfy_table::Table;
 use rivven_admin::{KeyBody, ListingBody};
-use rivven_cluster::{Consistency, KeyRange, KvListing};
+use rivven_cluster::{
+    Consistency,
+    keys::{KeyRange, KvListing},
+};
 use rivven_types::internal::shell_option;
 
 use super::{

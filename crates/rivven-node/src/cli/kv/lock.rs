@@ -5,7 +5,7 @@ mod child;
 use std::{collections::BTreeMap, io::Write as _, process::Command, time::Duration};
 
 use clap::Args;
-use rivven_cluster::{ElectionGuard, Kv, LockError, LockGuard, WriteError};
+use rivven_cluster::{ElectionGuard, Kv, LockGuard, WriteError, locks::LockError};
 use serde::Serialize;
 
 use self::child::Child;
@@ -310,7 +310,7 @@ async fn leaders(args: &ElectionArgs, out: &mut Output) -> Result<(), Failure> {
     .await
 }
 
-fn show(leader: Option<rivven_cluster::ElectionLeader>, out: &mut Output) {
+fn show(leader: Option<rivven_cluster::locks::ElectionLeader>, out: &mut Output) {
     let body = LeaderBody {
         value: leader
             .as_ref()

@@ -5,7 +5,10 @@ use std::io::Write as _;
 use clap::Args;
 use comfy_table::Table;
 use rivven_admin::{ChangesBody, KeyBody};
-use rivven_cluster::{Consistency, KeyRange, KvEntry, KvEvent, KvUpdate, KvWatchError, WatchFrom};
+use rivven_cluster::{
+    Consistency, KvEntry,
+    keys::{KeyRange, KvEvent, KvUpdate, KvWatchError, WatchFrom},
+};
 
 use super::connection::{ConnectArgs, connect, no_such_key, with_kv};
 use crate::{

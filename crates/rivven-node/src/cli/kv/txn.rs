@@ -6,7 +6,10 @@ use std::io::{self, Write as _};
 
 use clap::Args;
 use rivven_admin::KeyBody;
-use rivven_cluster::{KvCommitted, KvOpResult, KvTxn};
+use rivven_cluster::{
+    KvTxn,
+    keys::{KvCommitted, KvOpResult},
+};
 use serde::Serialize;
 
 use self::syntax::Syntax;

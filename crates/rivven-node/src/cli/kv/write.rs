@@ -8,7 +8,8 @@ use std::{
 use bytes::Bytes;
 use clap::{Args, builder::NonEmptyStringValueParser};
 use rivven_cluster::{
-    Consistency, KeyRange, KvOp, KvOpResult, KvTxn, LeaseId, Lifetime, MAX_VALUE_BYTES, Swap,
+    Consistency, KvTxn, Swap,
+    keys::{KeyRange, KvOp, KvOpResult, LeaseId, Lifetime, MAX_VALUE_BYTES},
 };
 use rivven_types::internal::shell_option;
 use serde::Serialize;

@@ -1,7 +1,10 @@
 //! `rivven-node doctor`: measures all nodes, and says what to correct.
 
 use clap::Args;
-use rivven_cluster::{Diagnosis, HealthFinding, HealthState};
+use rivven_cluster::{
+    HealthState,
+    monitoring::{Diagnosis, HealthFinding},
+};
 
 use super::text::wrapped;
 use crate::cli::{

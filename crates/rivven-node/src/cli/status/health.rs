@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use comfy_table::Table;
 use rivven_admin::HealthBody;
-use rivven_cluster::{HealthFinding, HealthState, NodeHealth};
+use rivven_cluster::{
+    HealthState,
+    monitoring::{HealthFinding, NodeHealth},
+};
 use rivven_cluster::{
     NodeId,
     lifecycle::{BackupKind, BackupOutlook},

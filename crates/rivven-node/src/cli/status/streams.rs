@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use comfy_table::Table;
 use rivven_admin::HealthBody;
-use rivven_cluster::{GroupStatus, TopicStatus};
+use rivven_cluster::monitoring::{GroupStatus, TopicStatus};
 
 use super::text::ago;
 use crate::cli::output::{

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use rivven_admin::internal::{checked_ms, date_ms};
-use rivven_cluster::unix_ms;
+use rivven_cluster::monitoring::unix_ms;
 use rivven_consumer::{ConsumeError, StartAt};
 use rivven_log::{LogError, PartitionLog};
 

@@ -3,7 +3,8 @@
 use std::{fs, path::PathBuf};
 
 use rivven_cluster::{
-    ClusterConfig, NodeId, TrustChange,
+    ClusterConfig, NodeId,
+    access::TrustChange,
     identity::{CertificateAuthority, NodeIdentity, Rotation},
 };
 use rivven_node::harness::token_path;

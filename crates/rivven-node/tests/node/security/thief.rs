@@ -4,7 +4,8 @@ use std::{fs, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use rivven_cluster::{
-    BootEpoch, ClusterConfig, InstanceId, NodeId, PeerAddr, SwimConfig, SwimNode, identity::NodeIdentity,
+    BootEpoch, ClusterConfig, NodeId, PeerAddr, SwimConfig, SwimNode, identity::NodeIdentity,
+    membership::InstanceId,
 };
 use rivven_transport::{
     CallCtx, LocalIdentity, QuicTransport,

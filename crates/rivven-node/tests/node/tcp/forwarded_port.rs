@@ -20,7 +20,7 @@ use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use rivven_admin::{AdminOptions, AdminService, AdminToken};
 use rivven_cluster::{
     Carrier, Client, ClientConfig, Cluster, ClusterConfig, Consistency, NodeId, PeerAddr, Profile, TopicSpec,
-    raft::RIVVEN_LEVEL,
+    raft::features::RIVVEN_LEVEL,
 };
 use rivven_consumer::{Consumer, ConsumerOptions};
 use rivven_log::{Log, LogClient, LogOptions, PartitionLog, SegmentStore};

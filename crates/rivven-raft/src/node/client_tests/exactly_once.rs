@@ -123,7 +123,7 @@ async fn a_named_session_is_refused_below_its_level_and_with_an_id_of_the_log() 
     let submitter = Submitter::of_client(&client, WITHIN);
     for (session, code) in [
         (SystemCommand::named_session(1), "feature-not-finalized"),
-        (crate::SessionId(1), "malformed-request"),
+        (crate::sessions::SessionId(1), "malformed-request"),
     ] {
         let open = SystemCommand::OpenNamedSession {
             session,

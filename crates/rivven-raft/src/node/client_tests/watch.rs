@@ -9,7 +9,7 @@ use rivven_types::NodeId;
 use tokio::time::Instant;
 
 use super::*;
-use crate::KvEvent;
+use crate::keys::KvEvent;
 
 async fn put(client: &Client<KvStore>, key: &str, value: &str) -> u64 {
     match client

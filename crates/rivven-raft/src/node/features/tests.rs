@@ -11,7 +11,11 @@ use rivven_transport_rpc::{LocalIdentity, Router, identity::Role};
 
 use super::*;
 use crate::{
-    Fabric, JoinAs, KvCommand, KvStore, RaftBuilder, fabric::fabric_addr, node::sessions::SYSTEM_DEADLINE,
+    Fabric, RaftBuilder,
+    fabric::fabric_addr,
+    keys::{KvCommand, KvStore},
+    membership::JoinAs,
+    node::sessions::SYSTEM_DEADLINE,
 };
 
 const WAIT: Duration = Duration::from_secs(10);

@@ -84,7 +84,7 @@ impl JoinAs {
         self
     }
 
-    /// Sets the leadership priority, at most [`MAX_PRIORITY`](crate::MAX_PRIORITY).
+    /// Sets the leadership priority, at most [`MAX_PRIORITY`](crate::membership::MAX_PRIORITY).
     ///
     /// A leader transfers leadership to a voter of higher priority once that voter has been healthy without
     /// interruption for [`RaftBuilder::priority_hold`](crate::RaftBuilder::priority_hold). Each interruption

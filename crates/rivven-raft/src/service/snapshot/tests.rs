@@ -7,7 +7,8 @@ use rivven_transport_rpc::{MAX_CHUNK_BYTES, TransferCtx, TransferError, Transpor
 
 use super::*;
 use crate::{
-    KvCommand, KvStore, RaftNode, fabric,
+    RaftNode, fabric,
+    keys::{KvCommand, KvStore},
     service::tests::{call, node_and_peer},
     types::{Member, StoredMembership, log_id, vote},
     wire::RequestVote,

@@ -17,7 +17,7 @@ use rivven_types::{ClusterId, InstanceId};
 
 use super::{altered::altered, *};
 use crate::{
-    KeyRange, KvCommand, KvCompare, KvOp, KvStore, KvTxn, LeaseId, Lifetime,
+    keys::{KeyRange, KvCommand, KvCompare, KvOp, KvStore, KvTxn, LeaseId, Lifetime},
     types::{Member, Membership, codec::LogCodec, log_id},
 };
 

@@ -8,8 +8,10 @@ use std::{
 
 use rivven_disk::{File, SimulatedFiles};
 use rivven_raft::{
-    Fabric, KvCommand, KvStore, NodeDir, NodeId, ProposeOptions, StartError, check_dir, plan_recovery,
-    recover,
+    Fabric, NodeDir, NodeId, StartError,
+    keys::{KvCommand, KvStore},
+    recovery::{check_dir, plan_recovery, recover},
+    sessions::ProposeOptions,
 };
 use tokio::time::sleep;
 

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use rivven_raft::{Fabric, KvCommand, KvStore};
+use rivven_raft::{
+    Fabric,
+    keys::{KvCommand, KvStore},
+};
 use rivven_transport::LinkProfile;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};

@@ -1,6 +1,6 @@
 //! Disk space after a large delete.
 
-use rivven_raft::{DiskUsage, KeyRange};
+use rivven_raft::{keys::KeyRange, storage::DiskUsage};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Snapshot transfer with a limited rate.
 
-use rivven_raft::MIN_SNAPSHOT_RATE;
+use rivven_raft::storage::MIN_SNAPSHOT_RATE;
 use tokio::time::Instant;
 
 use super::*;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use rivven_raft::{
-    JoinAs, MemberChange, MemberOptions, MemberStanding, MembershipEvent, MembershipEventKind, TaskGroup,
+    membership::{JoinAs, MemberChange, MemberOptions, MemberStanding, MembershipEvent, MembershipEventKind},
+    wiring::TaskGroup,
 };
 
 use super::support::*;

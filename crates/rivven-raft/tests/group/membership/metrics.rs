@@ -1,7 +1,7 @@
 //! Metrics of membership changes.
 
 use metrics::set_default_local_recorder;
-use rivven_raft::{JoinAs, MemberChange, MemberOptions};
+use rivven_raft::membership::{JoinAs, MemberChange, MemberOptions};
 
 use crate::{common::recorder::Values, membership::support::Group};
 

@@ -3,7 +3,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use rivven_raft::{
-    JoinAs, MemberStanding, MembershipEvent, MembershipEventKind, MembershipView, Outcome, StepBlocker,
+    Outcome,
+    membership::{JoinAs, MemberStanding, MembershipEvent, MembershipEventKind, MembershipView, StepBlocker},
 };
 
 use super::support::*;

@@ -11,8 +11,12 @@ use std::{
 };
 
 use rivven_raft::{
-    Consistency, Fabric, JoinAs, KvCommand, KvStore, MembershipView, NodeDir, NodeId, ProposeOptions,
-    RaftBuilder, RaftNode, Replace, SimulatedDisk, TaskGroup,
+    Consistency, Fabric, NodeDir, NodeId, RaftBuilder, RaftNode,
+    keys::{KvCommand, KvStore},
+    membership::{JoinAs, MembershipView, Replace},
+    sessions::ProposeOptions,
+    storage::SimulatedDisk,
+    wiring::TaskGroup,
 };
 use rivven_types::ClusterId;
 use tempfile::TempDir;

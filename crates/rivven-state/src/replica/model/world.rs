@@ -1,6 +1,6 @@
 //! [`World`]: one state of the search, and the [`Rule`]s that it must keep.
 
-use rivven_cluster::{InstanceId, NodeId, raft::internal::GroupMembers};
+use rivven_cluster::{NodeId, membership::InstanceId, raft::internal::GroupMembers};
 
 use super::{
     log::{Log, Polled, Queues},

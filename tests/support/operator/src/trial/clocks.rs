@@ -1,7 +1,7 @@
 //! Clocks that step by hours or days, while records are kept for an hour.
 
 use anyhow::Result;
-use rivven_cluster::{NodeId, ProblemKind};
+use rivven_cluster::{NodeId, monitoring::ProblemKind};
 use tokio::time::sleep;
 
 use super::Trial;

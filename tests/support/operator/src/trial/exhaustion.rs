@@ -4,8 +4,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rivven_cluster::{
-    NodeId, ProblemKind,
+    NodeId,
     disk::{self, Ballast},
+    monitoring::ProblemKind,
 };
 use tokio::time::sleep;
 

@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result};
 use rivven_admin::MetricsRecorder;
-use rivven_cluster::{Cluster, ClusterConfig, NodeId, PartitionMap, Profile, TopicSpec};
+use rivven_cluster::{Cluster, ClusterConfig, NodeId, Profile, TopicSpec, topics::PartitionMap};
 use rivven_log::{Log, LogObserver, LogOptions, SegmentStore};
 use rivven_transport::{Rejection, identity::Roles, methods};
 use serde::{Deserialize, Serialize};

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use rivven_raft::{Client, KvStore, NodeId, PeerAddr};
+use rivven_raft::{Client, NodeId, PeerAddr, keys::KvStore};
 use rivven_transport::{
     BootEpoch, CallCtx, CallError, InstanceId, LocalIdentity, QuicTransport, Transport,
     identity::{
@@ -124,8 +124,8 @@ impl Group {
 
     /// Waits until the group accepts writes.
     async fn ready(&self) -> Result<()> {
-        let options = rivven_raft::ProposeOptions::within(START_TIMEOUT);
-        let put = rivven_raft::KvCommand::put("ready", "yes");
+        let options = rivven_raft::sessions::ProposeOptions::within(START_TIMEOUT);
+        let put = rivven_raft::keys::KvCommand::put("ready", "yes");
         self.client.propose_with(put, options).await?;
         Ok(())
     }

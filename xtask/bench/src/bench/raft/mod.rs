@@ -10,7 +10,11 @@ pub(super) mod writes;
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result};
-use rivven_raft::{Client, Consistency, KvCommand, KvStore, ProposeOptions};
+use rivven_raft::{
+    Client, Consistency,
+    keys::{KvCommand, KvStore},
+    sessions::ProposeOptions,
+};
 use rivven_transport::TaskGroup;
 use tokio::time::{Instant, sleep};
 use xtask_support::usage;

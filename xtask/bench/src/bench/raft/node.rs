@@ -10,7 +10,9 @@ use std::{
 use anyhow::Result;
 use rivven_admin::MetricsRecorder;
 use rivven_raft::{
-    DiskPace, InitializeError, KvStore, NodeDir, NodeId, PeerAddr, RaftConfig, RaftNode, SimulatedDisk,
+    InitializeError, NodeDir, NodeId, PeerAddr, RaftConfig, RaftNode,
+    keys::KvStore,
+    storage::{DiskPace, SimulatedDisk},
 };
 use rivven_transport::{
     LocalIdentity, QuicKeys, QuicTransport, Rejection, Router, Transport,

@@ -5,7 +5,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream, stream::FuturesUnordered};
-use rivven_cluster::{Client, KeyRange, LeaseId, Lifetime, WatchFrom};
+use rivven_cluster::{
+    Client,
+    keys::{KeyRange, LeaseId, Lifetime, WatchFrom},
+};
 use rivven_transport::TaskGroup;
 
 use super::{

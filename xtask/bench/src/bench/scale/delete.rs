@@ -4,7 +4,10 @@ use std::{fs, io, path::Path, time::Duration};
 
 use anyhow::{Result, bail, ensure};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use rivven_cluster::{Client, KeyRange, Kv, KvOp, KvOpResult, KvTxn};
+use rivven_cluster::{
+    Client, Kv, KvTxn,
+    keys::{KeyRange, KvOp, KvOpResult},
+};
 use tokio::time::{Instant, sleep};
 
 use super::{

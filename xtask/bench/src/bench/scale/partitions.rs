@@ -5,7 +5,7 @@ use std::{io, time::Duration};
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::try_join_all;
 use rivven_admin::{ChangeTopicBody, CreateTopicBody};
-use rivven_cluster::{Client, LeaderWatch, NodeId, Profile};
+use rivven_cluster::{Client, NodeId, Profile, topics::LeaderWatch};
 use rivven_node::client::AdminClient;
 use tokio::{
     runtime::{Builder, Runtime},

@@ -226,7 +226,7 @@ impl RaftBody {
             };
             let node = rivven_raft::RaftNode::builder(config)
                 .transport(transport, served)
-                .state_machine(rivven_raft::KvStore::new())
+                .state_machine(rivven_raft::keys::KvStore::new())
                 .start()
                 .await?;
             drop(node);

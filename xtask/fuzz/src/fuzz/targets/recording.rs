@@ -10,7 +10,10 @@ use std::{
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
-use rivven_raft::{Consistency, KvCommand, KvStore, RaftConfig, RaftNode};
+use rivven_raft::{
+    Consistency, RaftConfig, RaftNode,
+    keys::{KvCommand, KvStore},
+};
 use rivven_transport::{
     CallCtx, CallError, Caller, LocalIdentity, MethodSpec, Network, NodeId, PeerAddr, PeerIdentity,
     PeerStatus, Router, Transport, identity::Role,

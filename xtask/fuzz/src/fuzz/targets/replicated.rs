@@ -8,7 +8,7 @@ use rivven_cluster_metadata::{
     op::Op,
     published::Published,
 };
-use rivven_raft::{ApplyCtx, KvCommand, RIVVEN_LEVEL, StateMachine};
+use rivven_raft::{ApplyCtx, StateMachine, features::RIVVEN_LEVEL, keys::KvCommand};
 
 use super::{golden, interface::Target};
 

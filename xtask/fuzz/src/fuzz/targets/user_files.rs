@@ -6,7 +6,7 @@ mod dump;
 
 use anyhow::Result;
 use data_encoding::{BASE64, BASE64_MIME};
-use rivven_cluster::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use rivven_cluster::keys::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use rivven_transport::identity::{CertificateAuthority, NodeIdentity};
 
 use self::dump::Dump;

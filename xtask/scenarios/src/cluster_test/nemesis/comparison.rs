@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use nix::sys::signal::Signal;
-use rivven_cluster::{MAX_VALUE_BYTES, NodeId};
+use rivven_cluster::{NodeId, keys::MAX_VALUE_BYTES};
 use tokio::time::{Instant, sleep, timeout};
 use xtask_support::program::in_path;
 

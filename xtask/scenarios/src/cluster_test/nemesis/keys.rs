@@ -1,7 +1,10 @@
 //! Operations on pairs of keys, over HTTP or with the remote client, in the form that the checker reads.
 
 use bytes::Bytes;
-use rivven_cluster::{Consistency, Kv, KvCompare, KvOp, KvOpResult, KvTxn, Outcome, WriteError};
+use rivven_cluster::{
+    Consistency, Kv, KvTxn, Outcome, WriteError,
+    keys::{KvCompare, KvOp, KvOpResult},
+};
 use rivven_node::client::{AdminClient, ReadLevel};
 
 use super::history::{Operation, TxnAnswer, Value};

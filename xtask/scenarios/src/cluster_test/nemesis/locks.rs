@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use rivven_cluster::{Consistency, Kv, KvOp, KvTxn, LockGuard};
+use rivven_cluster::{Consistency, Kv, KvTxn, LockGuard, keys::KvOp};
 
 use super::{
     history::{Operation, TxnAnswer},

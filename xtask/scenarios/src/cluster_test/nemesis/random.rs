@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
-use rivven_cluster::{ClusterHealth, HealthState, MAX_VALUE_BYTES, NodeId, Profile};
+use rivven_cluster::{ClusterHealth, HealthState, NodeId, Profile, keys::MAX_VALUE_BYTES};
 use rivven_node::harness::until;
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use rivven_kv::Refusal;
 use crate::{
     error::{CLUSTER_RECOVERED, OTHER_FOUNDING},
     wire::{WireHistory, WireMembers},
 };
+use rivven_kv::Refusal;
 use rivven_transport_rpc::CallError;
 use rivven_types::NodeId;
 

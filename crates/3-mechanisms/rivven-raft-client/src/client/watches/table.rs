@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_kv::{ChangePosition, KeyRange, KvAnswer, Refusal};
 use crate::watch::wire::{Wanted, WatchPoll, WatchResults};
+use rivven_kv::{ChangePosition, KeyRange, KvAnswer, Refusal};
 use tokio::sync::watch;
 
 /// State of a request for changes.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rivven_cluster_peers::{condition::Bandwidth, report::Slowness};
 use rivven_cluster_runtime::{HealthState, ProblemKind};
-use rivven_raft::RequestOutcomes;
+use rivven_raft::monitoring::RequestOutcomes;
 use rivven_types::NodeId;
 
 use crate::cluster_health::{

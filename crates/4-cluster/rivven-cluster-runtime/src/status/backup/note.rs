@@ -11,7 +11,7 @@ use std::{
 };
 
 use rivven_cluster_client::{Kv, Swap};
-use rivven_raft::{BackupReport, Consistency, KvStore};
+use rivven_raft::{Consistency, keys::KvStore, recovery::BackupReport};
 use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::{NodeId, internal::SplitMix64};
 use serde::{Deserialize, Serialize};

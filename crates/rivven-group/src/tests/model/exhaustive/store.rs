@@ -2,7 +2,10 @@
 
 use std::hash::{Hash, Hasher};
 
-use rivven_cluster::{KvCommand, KvResponse, KvStore, KvTxn};
+use rivven_cluster::{
+    KvTxn,
+    keys::{KvCommand, KvResponse, KvStore},
+};
 
 use crate::{
     record::{HEAD, Head, Record, decode, encode, member_key},

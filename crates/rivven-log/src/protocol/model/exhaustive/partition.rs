@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, future::ready};
 
 use bytes::BytesMut;
 use futures_util::FutureExt as _;
-use rivven_cluster::{LeaderEpoch, Position, Start};
+use rivven_cluster::{LeaderEpoch, Position, duties::Start};
 use tokio::time::Instant;
 
 use super::replica::Replica;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{LeaderEpoch, Start};
+use rivven_cluster::{LeaderEpoch, duties::Start};
 use tokio::time::Instant;
 
 use crate::protocol::{

@@ -3,7 +3,7 @@
 //! A key is a word, or in quotes. A value is the rest of the text, with its spaces. Quotes around it are removed only if
 //! the key has quotes too: after a bare key they may belong to the value, as in JSON, so such a text is refused.
 
-use rivven_cluster::{CompareTarget, Comparison, KeyRange, KvCompare, KvOp};
+use rivven_cluster::keys::{CompareTarget, Comparison, KeyRange, KvCompare, KvOp};
 
 use crate::cli::output::printable;
 

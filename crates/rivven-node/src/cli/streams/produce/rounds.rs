@@ -16,7 +16,8 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rivven_cluster::{
-    Outcome, hashring::key_partition, identity::CLOCK_TOLERANCE_S, transport::random_bytes, unix_ms,
+    Outcome, hashring::key_partition, identity::CLOCK_TOLERANCE_S, monitoring::unix_ms,
+    transport::random_bytes,
 };
 use rivven_log::{LogError, MAX_RECORD_BYTES, NewRecord, Producer, Sequence};
 use tokio::time::{Instant, timeout_at};

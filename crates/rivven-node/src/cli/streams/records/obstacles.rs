@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 
 use rivven_backup::SavedTopic;
-use rivven_cluster::{Settings, TopicName, partition::Scope, unix_ms};
+use rivven_cluster::{
+    monitoring::unix_ms,
+    partition::Scope,
+    topics::{Settings, TopicName},
+};
 use rivven_group::Groups;
 
 use super::{

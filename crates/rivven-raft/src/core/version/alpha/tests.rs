@@ -12,13 +12,14 @@ use rivven_transport_rpc::Router;
 
 use super::*;
 use crate::{
-    Fabric, KvStore, RaftNode,
+    Fabric, RaftNode,
     core::{
         network::PeerFactory,
         node_log::NodeLogReader,
         tests::{Append, append, config, entries, ms},
     },
     fabric::fabric_addr,
+    keys::KvStore,
     runtime::{NodeRuntime, scope::NodeScope},
     types::{Member, log_id},
     wire::AppendEntries,

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
-use rivven_cluster::{Client, KeyRange, KvUpdate, KvWatchError, WatchFrom};
+use rivven_cluster::{
+    Client,
+    keys::{KeyRange, KvUpdate, KvWatchError, WatchFrom},
+};
 use rivven_group::{Groups, Subscription};
 use rivven_log::{LogClient, PartitionLog};
 use rivven_state::{Replicated, StateAccess as _};

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rivven_admin::StatusBody;
-use rivven_cluster::{KvOp, KvTxn, NodeId, Profile};
+use rivven_cluster::{KvTxn, NodeId, Profile, keys::KvOp};
 use rivven_node::harness::{Harness, HarnessOptions, STOP_GRACE, until};
 use tempfile::TempDir;
 use xtask_scenarios::cluster_test::state_releases::Release;

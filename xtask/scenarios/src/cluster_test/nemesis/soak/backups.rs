@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use rivven_cluster::{NodeId, unix_ms};
+use rivven_cluster::{NodeId, monitoring::unix_ms};
 use rivven_node::harness::until;
 use serde::Deserialize;
 use tokio::time::sleep;
