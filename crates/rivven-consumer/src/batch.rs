@@ -20,7 +20,7 @@ use tokio::{
 use crate::{
     ConsumeError, ConsumerOptions,
     checkpoint::Checkpoint,
-    claims::{LOG_TARGET, News, Notice, RETRY_PAUSE, reported, watch},
+    claims::{News, Notice, RETRY_PAUSE, reported, watch},
     commits::{self, Commit},
     delivery::{Awaited, Delivery, Key, Partition},
     starts::Starts,
@@ -313,7 +313,7 @@ impl BatchConsumer {
         drop((owned, tasks));
         match worker.leave().await {
             Err(error @ GroupError::NoCoordinator { .. }) => {
-                tracing::warn!(target: LOG_TARGET, %error, "the partitions of a consumer move only when its session ends");
+                tracing::warn!(%error, "the partitions of a consumer move only when its session ends");
                 Ok(())
             }
             left => Ok(left?),
@@ -579,11 +579,11 @@ impl BatchConsumer {
             .map_or(Ok(()), Err);
         };
         if let Some(offset) = repeat {
-            tracing::warn!(target: LOG_TARGET, topic, partition, offset, %cause, "a consumer gives up a failed record that the log no longer has");
+            tracing::warn!(topic, partition, offset, %cause, "a consumer gives up a failed record that the log no longer has");
             progress.window.forget(offset);
         } else if !is_repeat {
             let offset = position.offset;
-            tracing::warn!(target: LOG_TARGET, topic, partition, offset, %cause, "a consumer continues at another offset");
+            tracing::warn!(topic, partition, offset, %cause, "a consumer continues at another offset");
             progress.window.skip_to(position, now);
         }
         drop(progress);

@@ -13,9 +13,6 @@ use tokio::{
 
 use crate::{ConsumeError, StartAt, checkpoint::Checkpoint, delivery::Key};
 
-/// `tracing` target of the consumer's log lines. Operators may refer to it in their log filters.
-pub(crate) const LOG_TARGET: &str = "rivven_consumer::consumer";
-
 /// Pause before a partition is tried again after an error.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -55,7 +52,7 @@ pub(crate) fn reported(error: ConsumeError) -> Option<ConsumeError> {
         }
     };
     if passes {
-        tracing::warn!(target: LOG_TARGET, %error, "a consumer tries again");
+        tracing::warn!(%error, "a consumer tries again");
     }
     (!passes).then_some(error)
 }

@@ -70,9 +70,6 @@ pub(crate) use self::{
     progress::progress_path,
 };
 
-/// Log target, under the name of the crate that users depend on.
-const LOG_TARGET: &str = "rivven_raft_store::log";
-
 /// Raft log in one redb file.
 ///
 /// All changes pass through one ordered, bounded queue to one writer thread. The writer takes all queued operations,
@@ -360,7 +357,7 @@ impl<C: RaftTypeConfig, K: EntryCodec<C>> Drop for RedbLogStore<C, K> {
             Driver::Thread { queue, thread, .. } => {
                 drop(queue.take());
                 if thread.take().is_some_and(|thread| thread.join().is_err()) {
-                    tracing::error!(target: LOG_TARGET, path = %self.shared.path.display(), "the writer thread of the log panicked");
+                    tracing::error!(path = %self.shared.path.display(), "the writer thread of the log panicked");
                 }
             }
             Driver::Inline(writer) => {

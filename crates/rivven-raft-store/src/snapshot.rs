@@ -37,9 +37,6 @@ pub use self::{
 };
 use crate::codec::EntryCodec;
 
-/// Log target, under the name of the crate that users depend on.
-const LOG_TARGET: &str = "rivven_raft_store::snapshot";
-
 /// Number of snapshots kept. The log is purged only up to the older one, so that the older snapshot and the log can
 /// replace a damaged newest one.
 const KEPT: usize = 2;
@@ -379,7 +376,7 @@ impl<C: RaftTypeConfig> State<C> {
     fn set_aside(&mut self, dir: &Path, name: Name, reason: String) -> io::Result<PathBuf> {
         let aside = dir.join(name.file(DAMAGED));
         rivven_disk::rename(&dir.join(name.file(SNAPSHOT)), &aside)?;
-        tracing::warn!(target: LOG_TARGET, path = %aside.display(), reason, "a snapshot cannot be used and was set aside");
+        tracing::warn!(path = %aside.display(), reason, "a snapshot cannot be used and was set aside");
         self.kept.remove(&name);
         self.damaged.push(DamagedSnapshot {
             path: aside.clone(),
@@ -394,7 +391,7 @@ impl<C: RaftTypeConfig> State<C> {
         let path = dir.join(name.file(SNAPSHOT));
         if let Err(error) = rivven_disk::remove(&path) {
             // Costs disk space only; the next open removes it.
-            tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "an old snapshot could not be removed");
+            tracing::warn!(path = %path.display(), %error, "an old snapshot could not be removed");
         }
     }
 }

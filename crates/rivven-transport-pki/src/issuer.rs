@@ -32,9 +32,6 @@ use due::{RECHECK, attempt_at, now};
 pub use due::{remind_at, renew_at};
 pub use issuance::Issuance;
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::issuer";
-
 /// Validity period of a renewed certificate: 30 days.
 pub const ONLINE_LIFE: Duration = Duration::from_hours(30 * 24);
 
@@ -213,7 +210,7 @@ impl Issuer {
         let certificate = renewed.as_deref();
         issuance::report(self.observer(), (subject, None), certificate);
         let certificate = renewed?;
-        info!(target: LOG_TARGET, node, "renewed a certificate");
+        info!(node, "renewed a certificate");
         Ok(RenewResponse { certificate })
     }
 
@@ -334,11 +331,11 @@ impl Renewer {
         let node_id = self.transport.local().node;
         if matches!(error, RenewError::NobodyIssues) && !self.identity.current().is_expired() {
             // The cluster may have no issuer at all; then the daily reminder tells the operator what to do.
-            debug!(target: LOG_TARGET, node_id, %error, "this node's certificate is not renewed");
+            debug!(node_id, %error, "this node's certificate is not renewed");
         } else if now() < remind_at(validity) {
-            info!(target: LOG_TARGET, node_id, %error, "cannot renew this node's certificate yet; trying again");
+            info!(node_id, %error, "cannot renew this node's certificate yet; trying again");
         } else {
-            warn!(target: LOG_TARGET, node_id, %error, "cannot renew this node's certificate; trying again");
+            warn!(node_id, %error, "cannot renew this node's certificate; trying again");
         }
     }
 

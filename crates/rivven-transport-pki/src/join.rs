@@ -29,9 +29,6 @@ pub use token::{
     JoinSecret, JoinToken, MAX_ADDRESSES, MAX_TOKEN_TEXT, MakeTokenError, ParseTokenError, TokenId, TokenSpec,
 };
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::join";
-
 /// Requests the first certificate of a node. The only method that callers without a certificate may call.
 #[derive(Debug)]
 pub struct Join;
@@ -114,7 +111,7 @@ impl Admission {
         let key = request_key(&asked.request).map_err(rejection)?;
         let token = TokenId::of(authority.cluster(), &asked.secret);
         if let Err(refusal) = self.ledger.consume(token, asked.node, key).await {
-            info!(target: LOG_TARGET, node = asked.node, %token, code = refusal.code(), "refused to let a node join");
+            info!(node = asked.node, %token, code = refusal.code(), "refused to let a node join");
             return Err(Rejection::new(refusal.code(), refusal.to_string()));
         }
         let name = CertificateName {
@@ -124,7 +121,7 @@ impl Admission {
         let certificate = authority
             .sign_request(&asked.request, name, life)
             .map_err(rejection)?;
-        info!(target: LOG_TARGET, node = asked.node, %token, "issued a certificate to a joining node");
+        info!(node = asked.node, %token, "issued a certificate to a joining node");
         let current = self.identity.current();
         Ok(JoinResponse {
             certificate,

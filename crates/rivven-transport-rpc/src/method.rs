@@ -9,9 +9,6 @@ use serde::{Serialize, de::DeserializeOwned};
 use self::declaration::Declaration;
 use crate::identity::Roles;
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::method";
-
 /// Lowest id of the methods of a program.
 pub(crate) const FIRST_PROGRAM_ID: u16 = 0x8000;
 
@@ -182,7 +179,6 @@ pub(crate) fn is_taken(id: u16, name: &str, served: Option<&str>) -> bool {
     if let Some(served) = other {
         let id = format!("{id:#06x}");
         tracing::error!(
-            target: LOG_TARGET,
             id,
             served,
             refused = name,

@@ -39,9 +39,6 @@ use crate::{
     stream::{Handlers, TransferCheck},
 };
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::router";
-
 /// Rejection code: the role in the caller's certificate does not allow the method.
 const NOT_ALLOWED: &str = "role-not-allowed";
 
@@ -382,7 +379,6 @@ fn cost_for_clients(spec: &mut MethodSpec, declared: Option<Cost>) -> Option<Cos
         return declared.or(Some(Cost::UNMETERED));
     }
     error!(
-        target: LOG_TARGET,
         method = spec.name,
         "a method with an id of this project declares no grant and cost, so clients cannot call it; give it a \
          `DECLARATION`, or an id from 0x8000 on"
@@ -632,7 +628,7 @@ impl Dispatch for Router {
         match timeout_at(deadline, handling).await {
             Ok(Ok(answer)) => answer.map_err(CallError::Rejected),
             Ok(Err(_panic)) => {
-                error!(target: LOG_TARGET, method = method.name, "handler panicked");
+                error!(method = method.name, "handler panicked");
                 Err(CallError::MaybeExecuted {
                     node,
                     cause: "the handler ended without an answer; see this node's log".into(),

@@ -8,9 +8,6 @@ use std::{
 use socket2::{Domain, Protocol, Socket, Type};
 use tracing::info;
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::udp";
-
 /// Binds a UDP socket to `addr`.
 ///
 /// `[::]` accepts IPv4 as well, whatever the system's default. On a host without IPv6, the socket is bound to
@@ -41,7 +38,7 @@ fn bind_with<S>(addr: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<S>) ->
     let Ok(socket) = bind((Ipv4Addr::UNSPECIFIED, addr.port()).into()) else {
         return Err(error);
     };
-    info!(target: LOG_TARGET, %addr, %error, "this host has no IPv6; using IPv4 alone");
+    info!(%addr, %error, "this host has no IPv6; using IPv4 alone");
     Ok(socket)
 }
 

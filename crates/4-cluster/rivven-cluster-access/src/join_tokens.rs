@@ -33,9 +33,6 @@ use self::ledger::Ledger;
 
 pub use issued::{join_tokens, revoke_join_token};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::join_tokens";
-
 /// Timeout for a member to answer whether it is an issuer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -228,7 +225,7 @@ impl JoinTokens {
             Ok(issuer) => {
                 if issuer.as_ref().map(Issuer::fingerprint) != self.authority() {
                     let node_id = context.local.node;
-                    tracing::info!(target: LOG_TARGET, node_id, "this node issues certificates of another authority now");
+                    tracing::info!(node_id, "this node issues certificates of another authority now");
                     self.issue_with(issuer);
                 }
                 None
@@ -284,7 +281,7 @@ impl JoinTokens {
                 .collect(),
         })?;
         self.record(&token, now_s, founded).await?;
-        tracing::info!(target: LOG_TARGET, node_id = local.node, joins = node, token = %token.id(), "made a join token");
+        tracing::info!(node_id = local.node, joins = node, token = %token.id(), "made a join token");
         Ok(token)
     }
 

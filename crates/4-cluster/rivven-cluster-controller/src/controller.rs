@@ -26,9 +26,6 @@ use tokio::time::Instant;
 use self::{lease::LeaseKeeper, pace::Pace, reports::Reports};
 use crate::shards::servers;
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::controller";
-
 /// Interval of rounds without a change of state: rebalancing depends on elapsed time, and refused commands must be
 /// decided again.
 const TICK: Duration = Duration::from_secs(1);
@@ -92,12 +89,7 @@ async fn decide(
             let since = match leading {
                 Some((term, since)) if term == now.term => since,
                 _ => {
-                    tracing::info!(
-                        target: LOG_TARGET,
-                        node_id = context.local.node,
-                        term = now.term,
-                        "became controller"
-                    );
+                    tracing::info!(node_id = context.local.node, term = now.term, "became controller");
                     let since = Instant::now();
                     leading = Some((now.term, since));
                     since
@@ -166,7 +158,7 @@ impl Controller<'_> {
         let (state, shard_servers) = match state.await {
             Ok(read) => read.value,
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, node_id = self.context.local.node, %error, "the controller cannot read its state");
+                tracing::debug!(node_id = self.context.local.node, %error, "the controller cannot read its state");
                 return false;
             }
         };
@@ -193,7 +185,6 @@ impl Controller<'_> {
             match pace.propose(command, propose).await {
                 Ok(()) => {
                     tracing::info!(
-                        target: LOG_TARGET,
                         node_id = self.context.local.node,
                         decision = what,
                         "applied a decision of the controller"
@@ -204,7 +195,6 @@ impl Controller<'_> {
                     // While this node stops, failures are expected; the next controller decides again.
                     if self.context.stage() == Stage::Up {
                         tracing::warn!(
-                            target: LOG_TARGET,
                             node_id = self.context.local.node,
                             decision = what,
                             %error,

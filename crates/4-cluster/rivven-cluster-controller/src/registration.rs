@@ -12,9 +12,6 @@ use rivven_partition::{Applied, InSyncRule, NodeAddrs, PartitionCommand, Partiti
 
 use crate::data_plane::restart::Restart;
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::registration";
-
 /// Interval at which failed registrations are repeated.
 const TICK: Duration = Duration::from_millis(250);
 
@@ -113,7 +110,7 @@ impl Registrar<'_> {
         match self.raft.propose_partitions(command, REGISTER_TIMEOUT).await {
             Ok(_) => {
                 *failures = 0;
-                tracing::info!(target: LOG_TARGET, node_id = local.node, "registered");
+                tracing::info!(node_id = local.node, "registered");
                 problems.set(MISMATCH, None);
                 // A follower that lags would otherwise register again at every tick.
                 let _ = tokio::time::timeout(REGISTER_TIMEOUT, applied(self.published, &registration)).await;
@@ -129,9 +126,9 @@ impl Registrar<'_> {
                 let node_id = local.node;
                 let code = error.code();
                 if *failures > ORDINARY_FAILURES {
-                    tracing::warn!(target: LOG_TARGET, node_id, code, %error, "not registered yet; trying again");
+                    tracing::warn!(node_id, code, %error, "not registered yet; trying again");
                 } else {
-                    tracing::info!(target: LOG_TARGET, node_id, code, %error, "not registered yet; trying again");
+                    tracing::info!(node_id, code, %error, "not registered yet; trying again");
                 }
             }
         }
@@ -170,7 +167,6 @@ impl Registrar<'_> {
             }
             Err(error) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     node_id = self.context.local.node,
                     code = error.code(),
                     %error,
@@ -195,7 +191,7 @@ impl Registrar<'_> {
         let command = PartitionCommand::KeepsMinimum(start);
         let result = self.raft.propose_partitions(command, REGISTER_TIMEOUT).await;
         if let Err(error) = &result {
-            tracing::info!(target: LOG_TARGET, node_id = start.node, code = error.code(), %error, "not registered yet; trying again");
+            tracing::info!(node_id = start.node, code = error.code(), %error, "not registered yet; trying again");
         }
         result.is_ok()
     }

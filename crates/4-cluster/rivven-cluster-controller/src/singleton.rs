@@ -42,9 +42,6 @@ use tokio::{
 
 use self::record::{Candidate, Record, may_run, may_take};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::singleton";
-
 /// Prefix of the keys of all singletons.
 const SINGLETONS: &str = "rivven/singletons/";
 
@@ -307,7 +304,7 @@ impl JobRunner {
         };
         let held = run.held.clone();
         let node_id = self.me.start.node;
-        tracing::info!(target: LOG_TARGET, node_id, key = self.key, token, "a singleton starts here");
+        tracing::info!(node_id, key = self.key, token, "a singleton starts here");
         // A panic before the job's first `await` belongs to the job too.
         let job = catch_unwind(AssertUnwindSafe(|| (self.job)(run)));
         let job = async { job.unwrap_or_else(|panic| resume_unwind(panic)).await };
@@ -330,7 +327,7 @@ impl JobRunner {
                     () = &mut lost => None,
                     () = work.cut() => None,
                     () = self.overdue() => {
-                        tracing::warn!(target: LOG_TARGET, node_id, key = self.key, "the job of a singleton has not ended within the finish time, and is dropped");
+                        tracing::warn!(node_id, key = self.key, "the job of a singleton has not ended within the finish time, and is dropped");
                         None
                     }
                 }
@@ -347,9 +344,9 @@ impl JobRunner {
             }
         };
         if ended.is_err_and(|error| error.is_panic()) {
-            tracing::error!(target: LOG_TARGET, node_id, key = self.key, token, "the job of a singleton panicked");
+            tracing::error!(node_id, key = self.key, token, "the job of a singleton panicked");
         }
-        tracing::info!(target: LOG_TARGET, node_id, key = self.key, token, "a singleton has ended here");
+        tracing::info!(node_id, key = self.key, token, "a singleton has ended here");
         match has_ended && !*cancel.borrow() {
             true => Ended::ByItself,
             false => Ended::Cancelled,

@@ -38,9 +38,6 @@ use crate::{
     node_health::{self, Facts},
 };
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::monitor";
-
 /// Interval of a member's calls to the others while all answer.
 const ASK_INTERVAL: Duration = Duration::from_millis(750);
 
@@ -295,7 +292,6 @@ fn log_changes(facts: &Facts, reported: &mut BTreeSet<&'static str>) {
         }
         if facts.age < STARTING {
             tracing::info!(
-                target: LOG_TARGET,
                 node_id,
                 code,
                 problem = message,
@@ -303,14 +299,14 @@ fn log_changes(facts: &Facts, reported: &mut BTreeSet<&'static str>) {
             );
         } else if facts.stage != Stage::Up {
             // The last node of a cluster that is shut down has no quorum.
-            tracing::info!(target: LOG_TARGET, node_id, code, problem = message, "a problem while the node stops");
+            tracing::info!(node_id, code, problem = message, "a problem while the node stops");
         } else {
-            tracing::warn!(target: LOG_TARGET, node_id, code, problem = message, "a problem needs attention");
+            tracing::warn!(node_id, code, problem = message, "a problem needs attention");
         }
     }
     let codes = problems.iter().map(|problem| problem.code).collect();
     for code in reported.difference(&codes) {
-        tracing::info!(target: LOG_TARGET, node_id, code, "a problem is resolved");
+        tracing::info!(node_id, code, "a problem is resolved");
     }
     *reported = codes;
 }

@@ -14,9 +14,6 @@ use crate::{
     peers::Peers,
 };
 
-/// `tracing` target of this module's log lines. Operators may refer to it in their log filters.
-const LOG_TARGET: &str = "rivven_cluster::fitness::give_way";
-
 /// Interval at which a hand-over checks its connection to the successor.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -141,7 +138,12 @@ impl HandOver<'_> {
         let is_urgent = reason >= Reason::LinksCut;
         for to in self.successors {
             if is_urgent {
-                tracing::warn!(target: LOG_TARGET, node_id, to, ?reason, "handing over Raft leadership to a node that can serve better");
+                tracing::warn!(
+                    node_id,
+                    to,
+                    ?reason,
+                    "handing over Raft leadership to a node that can serve better"
+                );
             }
             let transferred = match raft.running() {
                 Ok(node) => tokio::select! {
@@ -155,7 +157,7 @@ impl HandOver<'_> {
                 result.to = Some(to);
                 break;
             };
-            tracing::info!(target: LOG_TARGET, node_id, to, ?reason, %error, "Raft leadership was not handed over");
+            tracing::info!(node_id, to, ?reason, %error, "Raft leadership was not handed over");
             result.failures.push((to, error));
         }
         result

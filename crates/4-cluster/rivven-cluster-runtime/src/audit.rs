@@ -40,9 +40,6 @@ use crate::{Problem, ProblemKind};
 
 pub use self::entry::{AuditEntry, AuditOutcome};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::audit";
-
 /// Time that a stopping node waits for the last entries to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -202,7 +199,7 @@ impl AuditLog {
         let mut writer = Writer::new(self.0.node, &self.0.config.output, Arc::clone(&self.0.counters));
         writer.write(vec![recorded]);
         if let Some(problem) = self.problem() {
-            tracing::warn!(target: LOG_TARGET, problem = problem.message, "the command is not in the audit log");
+            tracing::warn!(problem = problem.message, "the command is not in the audit log");
         }
     }
 

@@ -39,9 +39,6 @@ pub use self::{
     starter::RaftStarter,
 };
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::founding::bootstrap";
-
 /// Timeout of calls to founders, including the durable acceptance.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -78,7 +75,7 @@ pub async fn run(starter: Arc<RaftStarter>) {
     let voters = voters.map(|(node, founder)| (*node, (founder.addr.clone(), founder.instance)));
     match node.initialize_bound(voters.collect()).await {
         Ok(()) => {
-            tracing::info!(target: LOG_TARGET, node_id = local.node, founding_id = %founding.id, "founded the cluster");
+            tracing::info!(node_id = local.node, founding_id = %founding.id, "founded the cluster");
             let mut entry = AuditEntry::new("cluster.found", local.cluster.to_string(), AuditOutcome::Done);
             let nodes: Vec<_> = founding.founders.keys().collect();
             entry.parameters = Some(json!({ "nodes": nodes }).to_string());
@@ -100,7 +97,7 @@ async fn begin_with_newest_level(context: &Context, node: &RaftNode<ClusterState
     loop {
         match node.finalize_feature(RIVVEN_FEATURE, newest).await {
             Ok(level) => {
-                tracing::info!(target: LOG_TARGET, node_id, level, "the cluster begins with this feature level");
+                tracing::info!(node_id, level, "the cluster begins with this feature level");
                 let object = format!("{RIVVEN_FEATURE} {level}");
                 let reason = "the cluster is new, and every member supports the level";
                 return context.audit.record_own("feature.finalize", object, reason);
@@ -109,10 +106,10 @@ async fn begin_with_newest_level(context: &Context, node: &RaftNode<ClusterState
                 newest = supported
             }
             Err(error @ FinalizeError::Unsupported { .. }) => {
-                return tracing::info!(target: LOG_TARGET, node_id, %error, "the cluster begins with an earlier feature level");
+                return tracing::info!(node_id, %error, "the cluster begins with an earlier feature level");
             }
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, node_id, %error, "the feature level is not finalised yet")
+                tracing::debug!(node_id, %error, "the feature level is not finalised yet")
             }
         }
         sleep(backoff.advance()).await;
@@ -285,7 +282,6 @@ async fn found(context: &Context, others: BTreeMap<NodeId, Founder>) -> Option<A
     // This node accepts first, so that it proposes the same founding again after a restart.
     if let Err(rejection) = Arc::clone(founders).proposed(local.node, founding).await {
         tracing::error!(
-            target: LOG_TARGET,
             node_id = local.node,
             code = rejection.code,
             cause = rejection.message,
@@ -311,7 +307,7 @@ pub(crate) async fn introduce_to(founders: &Founders, transport: &Transport, nod
             Some(theirs)
         }
         Err(error) => {
-            tracing::debug!(target: LOG_TARGET, node_id = founders.local.node, peer = node, %error, "peer did not answer yet");
+            tracing::debug!(node_id = founders.local.node, peer = node, %error, "peer did not answer yet");
             None
         }
     }
@@ -330,7 +326,7 @@ async fn propose(founders: &Founders, transport: &Transport, founding: &Founding
             .await;
         founders.note(*node, accepted.as_ref().err().and_then(needs_operator));
         if let Err(error) = &accepted {
-            tracing::debug!(target: LOG_TARGET, node_id = local, peer = node, %error, "founding not accepted yet");
+            tracing::debug!(node_id = local, peer = node, %error, "founding not accepted yet");
         }
         accepted.err().map(|_| *node)
     });

@@ -12,9 +12,6 @@ use rivven_transport_rpc::internal::unix_ms;
 
 use crate::{Problem, ProblemKind, StartError, founding::file::FOUNDING_FILE};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::certificates";
-
 /// Loads the identity of this node, and the issuer if it is one. An issuer without a certificate creates its own.
 ///
 /// # Errors
@@ -30,7 +27,7 @@ pub fn load(config: &CheckedConfig) -> Result<(NodeIdentity, Option<Issuer>), St
             &config.name_template,
             issuer.life,
         )? {
-            tracing::info!(target: LOG_TARGET, node_id, dir = %tls_dir.display(), "created the certificate of this node");
+            tracing::info!(node_id, dir = %tls_dir.display(), "created the certificate of this node");
         }
     }
     let identity = load_identity(config)?;

@@ -32,9 +32,6 @@ use crate::{
     },
 };
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::offline";
-
 /// Name of the file with the new founding of a recovery, until the log is changed.
 const NEXT_FILE: &str = "founding.next.json";
 
@@ -300,7 +297,6 @@ async fn restore_checked(
         .is_some_and(|signature| signature.at_s > unix_ms() / 1_000)
     {
         tracing::warn!(
-            target: LOG_TARGET,
             "the backup is newer than the clock of this machine, by which fencing tokens continue; if the clock is \
              wrong, set it and restore again before the node starts"
         );
@@ -430,7 +426,6 @@ async fn recover_audited(data_dir: &Path, audit: AuditConfig) -> Result<Recovere
     let refounding = rivven_raft::recovery::recover(&dir, unix_ms()).await?;
     finish_recovery(&dir)?;
     tracing::warn!(
-        target: LOG_TARGET,
         node_id = plan.node,
         founding_id = %founding,
         before = before.as_ref().map(|before| before.id.to_string()),

@@ -11,9 +11,6 @@ pub const TOKEN_BYTES: usize = 32;
 /// Maximum size of a token file, in bytes.
 const MAX_TOKEN_FILE: u64 = 1024;
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_admin::admin_token";
-
 /// Secret that a request presents to be allowed everything on one node.
 ///
 /// Anyone who can read its file (mode 600, in the data directory) can administer the node. `Debug` does not print it.
@@ -72,7 +69,6 @@ impl AdminToken {
             // A previous release left an empty file if the disk was full.
             Err(_) if std::fs::metadata(path)?.len() == 0 => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     file = %path.display(),
                     "the file of the admin token was empty; it has a new token"
                 );
@@ -83,7 +79,6 @@ impl AdminToken {
                 let kept = path.with_extension("token.damaged");
                 std::fs::rename(path, &kept)?;
                 tracing::warn!(
-                    target: LOG_TARGET,
                     file = %path.display(),
                     kept = %kept.display(),
                     reason = %error,

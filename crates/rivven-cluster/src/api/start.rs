@@ -16,9 +16,6 @@ use crate::{
     Cluster, DataPlane, WeakCluster, data_plane::Erased, duties::MetadataOnly, node::LocalNode, released,
 };
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::start";
-
 /// Settings of a node beyond its configuration. From [`Cluster::builder`]; the crate `rivven-state` adds `state` to it.
 #[must_use]
 pub struct ClusterBuilder<D = MetadataOnly> {
@@ -159,7 +156,6 @@ impl<D: DataPlane> ClusterBuilder<D> {
             node.tasks.spawn_loop("data-plane", driver.run());
         } else {
             tracing::info!(
-                target: LOG_TARGET,
                 node_id,
                 "replicas hold only metadata, so every live replica counts as in sync"
             );

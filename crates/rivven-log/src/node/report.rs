@@ -20,8 +20,6 @@ use super::{
 };
 use crate::store::Key;
 
-const LOG_TARGET: &str = "rivven_log::node::upkeep";
-
 /// Content of the last report.
 #[derive(Default)]
 pub(super) struct Report {
@@ -54,7 +52,10 @@ impl Report {
         }
         self.topics.extend(topics.keys().cloned());
         if let Some(cause) = ignored.as_ref().filter(|_| ignored != self.ignored) {
-            tracing::warn!(target: LOG_TARGET, cause, "ignoring a limit that is neither a whole number nor `unlimited`");
+            tracing::warn!(
+                cause,
+                "ignoring a limit that is neither a whole number nor `unlimited`"
+            );
         }
         self.ignored.clone_from(&ignored);
         if let Some(Space { free, size }) = space {

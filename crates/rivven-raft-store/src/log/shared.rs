@@ -25,9 +25,6 @@ use super::{
 };
 use crate::{error::StoreError, log_cache::LogCache};
 
-/// Log target, under the name of the crate that users depend on.
-const LOG_TARGET: &str = "rivven_raft_store::log::shared";
-
 pub(super) struct Shared<C: RaftTypeConfig> {
     pub(super) path: PathBuf,
     /// Path of the journal; `None` if the log has none.
@@ -243,7 +240,7 @@ impl<C: RaftTypeConfig> Shared<C> {
     /// Stops the store and returns the first error, which later errors do not replace.
     pub(super) fn fail(&self, error: StoreError) -> Arc<StoreError> {
         let cause = self.failure.get_or_init(|| {
-            tracing::error!(target: LOG_TARGET, path = %self.path.display(), code = error.code(), %error, "the log has stopped");
+            tracing::error!(path = %self.path.display(), code = error.code(), %error, "the log has stopped");
             LogMetrics::failed(error.code());
             Arc::new(error)
         });

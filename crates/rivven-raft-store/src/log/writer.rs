@@ -21,9 +21,6 @@ use super::{
 };
 use crate::error::StoreError;
 
-/// Log target, under the name of the crate that users depend on.
-const LOG_TARGET: &str = "rivven_raft_store::log::writer";
-
 pub(super) struct Writer<C: RaftTypeConfig> {
     pub(super) shared: Arc<Shared<C>>,
     /// Newest committed id that is not written yet; the inner `None` erases it.
@@ -205,7 +202,7 @@ impl<C: RaftTypeConfig> Writer<C> {
             Ok(()) => self.shared.remove_journal(),
             // Everything acknowledged is durable, and the next open repairs the file.
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "the log was not closed cleanly")
+                tracing::warn!(path = %path.display(), %error, "the log was not closed cleanly")
             }
         }
     }

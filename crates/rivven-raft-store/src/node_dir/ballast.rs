@@ -10,9 +10,6 @@ use rivven_disk::{Ballast, File, FileSystem, Space, is_full};
 
 use crate::log::{LOG_FILE, SMALL_JOURNAL_BYTES, journal_path, max_journal_bytes};
 
-/// Log target, under the name of the crate that users depend on.
-const LOG_TARGET: &str = "rivven_raft_store::node_dir::ballast";
-
 /// Minimum and maximum size of the ballast file, which sets disk space aside for the node. On a small volume the file
 /// can be below the minimum, because it never takes more than an eighth of the volume.
 ///
@@ -88,7 +85,7 @@ fn release(dir: &Path, kept: u64) -> bool {
     let is_released = Ballast::of(dir).release(kept);
     if is_released {
         let path = dir.display();
-        tracing::warn!(target: LOG_TARGET, %path, "the disk is full, so the node goes on with the space of its ballast; make room there");
+        tracing::warn!(%path, "the disk is full, so the node goes on with the space of its ballast; make room there");
     }
     is_released
 }

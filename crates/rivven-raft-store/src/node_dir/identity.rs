@@ -10,9 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::error::{IDENTITY_VERSION, NodeDirError};
 
-/// Log target, under the name of the crate that users depend on.
-const LOG_TARGET: &str = "rivven_raft_store::node_dir::identity";
-
 /// Upper limit for the size of `identity.json`; a normal file has about 250 bytes.
 const MAX_IDENTITY_BYTES: u64 = 64 * 1024;
 
@@ -88,7 +85,7 @@ impl Identity {
             (Err(error @ NodeDirError::NotReadable { .. }), _) => Err(error),
             // Also for an unknown version, which a flipped bit can cause: a newer release changes both files.
             (_, Some(mut copy)) => {
-                tracing::warn!(target: LOG_TARGET, path = %path.display(), "the identity is damaged or missing; its copy is used");
+                tracing::warn!(path = %path.display(), "the identity is damaged or missing; its copy is used");
                 copy.boot_epoch = BootEpoch(copy.boot_epoch.0.saturating_add(SKIPPED_EPOCHS));
                 Ok(Some((copy, Source::Copy)))
             }

@@ -19,9 +19,6 @@ use super::{
 };
 use crate::codec::EntryCodec;
 
-/// Log target, under the name of the crate that users depend on.
-const LOG_TARGET: &str = "rivven_raft_store::snapshot::receive";
-
 /// Extension of an incompletely received snapshot.
 const PARTIAL: &str = "partial";
 
@@ -180,7 +177,7 @@ pub(super) fn remove_superseded<C: RaftTypeConfig, K: EntryCodec<C>>(dir: &Path,
     });
     if let Err(error) = removed {
         // Costs disk space only; the next transfer removes it.
-        tracing::warn!(target: LOG_TARGET, %error, "the data of an interrupted snapshot transfer could not be removed");
+        tracing::warn!(%error, "the data of an interrupted snapshot transfer could not be removed");
     }
 }
 

@@ -22,9 +22,6 @@ use rivven_transport_rpc::{
 };
 use rivven_types::internal::encoding;
 
-/// Target of the log lines, also of those in `decoded`.
-const LOG_TARGET: &str = "rivven_raft::state::erased";
-
 /// Validation of an encoded command by the role and the grants of its caller.
 type Check = fn(Option<Role>, Option<&KeyGrants>, &[u8]) -> Result<Needs, Refusal>;
 
@@ -156,7 +153,6 @@ impl<S: StateMachine> ErasedMachine for Typed<S> {
             (Err(error), _) | (_, Err(error)) => {
                 let cause = not_encoded(index, &error);
                 tracing::error!(
-                    target: LOG_TARGET,
                     cause,
                     "the proposer gets no response; the type of the response must be encodable by postcard"
                 );

@@ -13,9 +13,6 @@ use zeroize::Zeroizing;
 
 use super::{IdentityError, x509::Certificate};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::identity::files";
-
 /// Certificates of the trusted authorities, in every node's directory.
 pub const CA_FILE: &str = "ca.pem";
 
@@ -85,7 +82,6 @@ impl Files {
     pub(super) fn read(&self) -> Result<[Zeroizing<String>; 3], IdentityError> {
         if rivven_disk::is_open_for_writing(&self.ca) {
             tracing::warn!(
-                target: LOG_TARGET,
                 file = %self.ca.display(),
                 "every user can change whom this program trusts; run chmod go-w on the file and its directory"
             );
@@ -143,7 +139,7 @@ impl Files {
         FileMode::Secret.replace(&next, key).map_err(unwritable)?;
         self.replace_certificate(certificate)?;
         if let Err(error) = rivven_disk::rename(&next, &usual) {
-            tracing::warn!(target: LOG_TARGET, file = %next.display(), %error, "the key in use keeps this name until the next renewal");
+            tracing::warn!(file = %next.display(), %error, "the key in use keeps this name until the next renewal");
         }
         Ok(())
     }

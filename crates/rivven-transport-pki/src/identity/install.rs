@@ -14,9 +14,6 @@ use super::{
 };
 use crate::identity::credentials::TlsCredentials as _;
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::identity::install";
-
 impl NodeIdentity {
     /// SHA-256 of the certificates of the trusted authorities.
     #[must_use]
@@ -103,7 +100,6 @@ impl IdentityWatch {
         self.replace(changed)?;
         let authorities = current.0.anchors.len();
         info!(
-            target: LOG_TARGET,
             node_id = current.node(),
             earlier = authorities,
             "replaced the trusted authorities"
@@ -124,7 +120,7 @@ impl IdentityWatch {
         }
         files.replace_pair(certificate, &key)?;
         self.replace(renewed)?;
-        info!(target: LOG_TARGET, node_id = current.node(), "this node's certificate is renewed");
+        info!(node_id = current.node(), "this node's certificate is renewed");
         Ok(())
     }
 
@@ -147,7 +143,6 @@ impl IdentityWatch {
         let node_id = current.node();
         if let Err(error) = renewed.store(certificate) {
             warn!(
-                target: LOG_TARGET,
                 node_id,
                 %error,
                 "this node's renewed certificate is in use but not on disk; the next start begins with the earlier one"
@@ -155,7 +150,7 @@ impl IdentityWatch {
             renewed = renewed.with_stored_files_of(&current);
         }
         self.replace(renewed)?;
-        info!(target: LOG_TARGET, node_id, "this node's certificate is renewed");
+        info!(node_id, "this node's certificate is renewed");
         Ok(())
     }
 }

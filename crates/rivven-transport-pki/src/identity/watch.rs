@@ -13,9 +13,6 @@ use tracing::{info, warn};
 
 use super::{IdentityError, NodeIdentity, files::Stamps};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::identity::watch";
-
 /// Interval at which the files of an identity are checked for changes.
 ///
 /// Short compared to the lifetime of a certificate, long compared to the cost of three `stat` calls.
@@ -128,7 +125,6 @@ impl IdentityWatch {
         let changed = self.replace(loaded)?;
         if changed {
             info!(
-                target: LOG_TARGET,
                 node_id = current.node(),
                 "replaced certificates, the files have changed"
             );
@@ -179,7 +175,7 @@ impl ReloadFiles for IdentityWatch {
                 let reported = Some((stamps, error.code()));
                 if reload_state.reported != reported {
                     reload_state.reported = reported;
-                    warn!(target: LOG_TARGET, %error, "the certificates on disk are not usable; those in use stay");
+                    warn!(%error, "the certificates on disk are not usable; those in use stay");
                 }
             }
         }

@@ -10,9 +10,6 @@ use crate::{
     identity::{IdentityWatch, Validity},
 };
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::issuer::due";
-
 /// Longest sleep until a date: the wall clock may jump, so dates are compared again this often.
 pub(super) const RECHECK: Duration = Duration::from_hours(1);
 
@@ -55,7 +52,6 @@ pub async fn remind(identity: IdentityWatch) {
         }
         let hours = current.validity().not_after.saturating_sub(now()).as_secs() / 3600;
         warn!(
-            target: LOG_TARGET,
             node_id = current.node(),
             hours_left = hours,
             "this node's certificate expires soon; replace it with `rivven-node cert issue --ca DIR --node ID`"

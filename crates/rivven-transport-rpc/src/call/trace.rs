@@ -14,9 +14,6 @@ use tracing::{Instrument as _, debug, info_span};
 
 use crate::Class;
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::trace";
-
 tokio::task_local! {
     /// Context of the current task, see [`TraceContext::scope`].
     static CURRENT: TraceContext;
@@ -185,7 +182,6 @@ impl TraceContext {
         // `tracing-opentelemetry` takes the name and kind of its span from these fields. Without a bridge they stay
         // empty, and so do not lengthen the log lines.
         let span = info_span!(
-            target: LOG_TARGET,
             "call",
             method,
             peer,
@@ -197,7 +193,7 @@ impl TraceContext {
         drop(parent);
         let work = async move {
             let answer = self.scope(handler).await;
-            debug!(target: LOG_TARGET, "call handled");
+            debug!("call handled");
             answer
         };
         let mut work = Box::pin(work.instrument(span));

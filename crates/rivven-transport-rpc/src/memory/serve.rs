@@ -14,9 +14,6 @@ use super::{
 };
 use crate::{MethodSpec, call::failures, metrics::refused, router::Dispatch as _};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::memory::serve";
-
 /// Sends a frame to `to`; it may get lost.
 ///
 /// A frame without delay is delivered before this returns, unless others are queued.
@@ -105,7 +102,7 @@ fn start(network: &SharedHub, endpoint: &Arc<Endpoint>, request: Request) {
             Ok(Ok(Ok(response))) => Answer::Response(response),
             Ok(Ok(Err(rejection))) => Answer::Rejected(rejection),
             Ok(Err(_panic)) => {
-                tracing::error!(target: LOG_TARGET, method = request.method.name, "handler panicked");
+                tracing::error!(method = request.method.name, "handler panicked");
                 Answer::Lost
             }
             // The deadline has passed, so the caller no longer waits.

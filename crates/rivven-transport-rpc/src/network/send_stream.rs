@@ -29,9 +29,6 @@ use crate::{
     stream::{Broken, Frame, FrameReader, FrameWriter, MAX_BODY_BYTES, window::Window},
 };
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::stream::send";
-
 impl Transport {
     /// Sends a bulk transfer of type `T` to another node and waits for the receipt.
     ///
@@ -163,7 +160,6 @@ async fn run(
                 ..
             }) if (pipe.moved)() && held > reached => {
                 debug!(
-                    target: LOG_TARGET,
                     peer = to,
                     held, cause, "a transfer goes on over another connection"
                 );

@@ -18,9 +18,6 @@ use crate::{
     metrics::{CallMetrics, Direction, TransferMetrics, refused},
 };
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::stream::serve";
-
 type Handler =
     Arc<dyn Fn(Caller, Bytes, SharedPipe) -> BoxFuture<'static, Result<Bytes, Rejection>> + Send + Sync>;
 
@@ -93,7 +90,6 @@ impl Handlers {
         };
         let Some(Frame::Open { id, header }) = first else {
             debug!(
-                target: LOG_TARGET,
                 peer = from,
                 "a stream began without the announcement of a transfer"
             );
@@ -133,7 +129,7 @@ impl Handlers {
             Ok(Ok(receipt)) => Frame::Receipt(receipt),
             Ok(Err(rejection)) => failures::encode(&rejection).map_or(Frame::Lost, Frame::Rejected),
             Err(_panic) => {
-                error!(target: LOG_TARGET, transfer = id, peer = from, "handler panicked");
+                error!(transfer = id, peer = from, "handler panicked");
                 Frame::Lost
             }
         };

@@ -24,9 +24,6 @@ use super::{
 };
 use crate::identity::{CertificateName, Holder, Subject};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::quic::greet";
-
 /// Result of the hellos on a dialled connection.
 pub(super) struct Dialled {
     pub(super) identity: PeerIdentity,
@@ -175,7 +172,7 @@ pub(super) fn report(
                         .report_refusal(None, Some(remote), None, reason.label);
                 }
             } else {
-                debug!(target: LOG_TARGET, %remote, %reason, "no connection");
+                debug!(%remote, %reason, "no connection");
             }
         }
     }

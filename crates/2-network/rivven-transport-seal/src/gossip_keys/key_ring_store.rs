@@ -20,9 +20,6 @@ use super::{
 };
 use crate::datagram::{GossipKey, GossipKeys, KeyRing, RingError, RingVersion};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::gossip_keys::key_ring_store";
-
 /// Timeout of a call to a peer, which writes a small file before it answers.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -169,7 +166,6 @@ impl KeyRingStore {
         }
         let ring = Arc::new(ring);
         tracing::info!(
-            target: LOG_TARGET,
             version = %ring.version(),
             epoch = ring.current().epoch(),
             staged = ring.next().is_some(),
@@ -260,7 +256,7 @@ impl KeyRingStore {
             return Ok(ours.is_some());
         };
         let unusable = |error: AdoptError| {
-            tracing::warn!(target: LOG_TARGET, peer, code = error.code(), %error, "cannot use the gossip keys of a peer");
+            tracing::warn!(peer, code = error.code(), %error, "cannot use the gossip keys of a peer");
             CallError::Incompatible {
                 cause: error.to_string(),
             }
@@ -333,7 +329,7 @@ impl KeyRingStore {
         let fetched = join_all(chosen.into_iter().map(|peer| async move {
             let fetched = self.fetch(transport, peer).await;
             if let Err(error) = &fetched {
-                tracing::debug!(target: LOG_TARGET, peer, %error, "gossip keys not fetched");
+                tracing::debug!(peer, %error, "gossip keys not fetched");
             }
             fetched.unwrap_or(false)
         }));

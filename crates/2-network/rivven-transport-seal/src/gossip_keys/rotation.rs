@@ -9,9 +9,6 @@ use rivven_types::NodeId;
 use super::{Answer, KeyDemand, KeyMember, KeyRingStore, KeyStep, RotationPolicy, plan};
 use crate::datagram::{GossipKey, KeyRing};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::gossip_keys::rotation";
-
 /// Maximum number of concurrent offers to members.
 const CONCURRENT_OFFERS: usize = 32;
 
@@ -75,11 +72,10 @@ impl KeyRotation {
                 break;
             };
             if let Err(error) = keyring.adopt(changed).await {
-                tracing::error!(target: LOG_TARGET, code = error.code(), %error, "gossip keys not changed");
+                tracing::error!(code = error.code(), %error, "gossip keys not changed");
                 break;
             }
             tracing::info!(
-                target: LOG_TARGET,
                 term = input.term,
                 ?step,
                 "executed a step of the gossip key rotation"
@@ -158,7 +154,7 @@ async fn ask(
     match asked.await {
         Ok(answer) => answer,
         Err(error) => {
-            tracing::debug!(target: LOG_TARGET, peer = node, %error, "gossip keys not acknowledged");
+            tracing::debug!(peer = node, %error, "gossip keys not acknowledged");
             Answer::None
         }
     }
@@ -169,7 +165,7 @@ fn apply(step: KeyStep, ring: Option<&KeyRing>, input: &RotationInput) -> Option
     let generate = || match GossipKey::generate() {
         Ok(key) => Some(key),
         Err(error) => {
-            tracing::error!(target: LOG_TARGET, code = error.code(), %error, "cannot generate a gossip key");
+            tracing::error!(code = error.code(), %error, "cannot generate a gossip key");
             None
         }
     };

@@ -11,9 +11,6 @@ use tokio::time::sleep;
 
 use super::uses::{DAY_S, TokenUses};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::api_token_watch";
-
 /// Time limit of a change. Shorter than that of `rivven-node` for a request, which so learns the cause.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -42,7 +39,7 @@ pub async fn run(raft: &RaftHandle, uses: &TokenUses) {
         let day_s = now_s() / DAY_S * DAY_S;
         // A use that is not recorded is added again by the next one.
         if let Err(error) = propose(raft, ApiTokenCommand::Used { hashes, day_s }).await {
-            tracing::debug!(target: LOG_TARGET, %error, "the use of API tokens was not recorded");
+            tracing::debug!(%error, "the use of API tokens was not recorded");
         }
     }
 }

@@ -22,9 +22,6 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::certificate_watch";
-
 /// Interval at which a node adds newly presented certificates to the list of the cluster.
 const RECORD_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -200,7 +197,7 @@ async fn propose_record(
     match propose(raft, command).await {
         Ok(_) => new.iter().for_each(|new| context.audit.first_seen(new)),
         Err(error) => {
-            tracing::debug!(target: LOG_TARGET, %error, "the list of certificates was not extended")
+            tracing::debug!(%error, "the list of certificates was not extended")
         }
     }
 }

@@ -27,9 +27,6 @@ use super::{
 };
 use crate::{duty::PartitionKey, usage::meter::Meter};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::data_plane::host";
-
 /// Minimum interval between writes of the inventory.
 const SAVE_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -109,7 +106,11 @@ impl PlaneHost {
         loop {
             sleep(EXTENT_INTERVAL).await;
             if let Err(error) = self.note_extents(&map(), None).await {
-                tracing::debug!(target: LOG_TARGET, node_id = self.me.node, error, "the extents of the replicas were not written");
+                tracing::debug!(
+                    node_id = self.me.node,
+                    error,
+                    "the extents of the replicas were not written"
+                );
             }
         }
     }
@@ -121,7 +122,6 @@ impl PlaneHost {
         while changes.changed().await.is_ok() {
             if let Err(error) = self.write(None).await {
                 tracing::debug!(
-                    target: LOG_TARGET,
                     node_id = self.me.node,
                     error,
                     "the list of replicas was not written"

@@ -21,9 +21,6 @@ use super::{
 };
 use crate::duty::{PartitionKey, batches};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::data_plane::restart";
-
 /// Timeout for reading the map, and for committing one command.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -81,7 +78,7 @@ impl Restart {
             match self.compare(raft, problems).await {
                 Ok(finding) => drop(self.finding.set(finding)),
                 Err(error) => {
-                    tracing::info!(target: LOG_TARGET, node_id = self.me.node, error, "not registered yet; trying again");
+                    tracing::info!(node_id = self.me.node, error, "not registered yet; trying again");
                 }
             }
         }
@@ -177,7 +174,6 @@ impl Restart {
         }
         if let count @ 1.. = stored.lacking().count() {
             tracing::warn!(
-                target: LOG_TARGET,
                 node_id = self.me.node,
                 replicas = count,
                 "the storage is missing or older than it was; its replicas lead only once they are filled again"

@@ -7,9 +7,6 @@ use rivven_types::internal::encoding;
 use serde::{Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// `tracing` target of this module's log lines. Operators may refer to it in their log filters.
-const LOG_TARGET: &str = "rivven_cluster::data_plane::inventory";
-
 /// Format version, stored as the first byte of each file.
 const VERSION: u8 = 0;
 
@@ -23,7 +20,7 @@ pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
     let read = rivven_disk::read(path, MAX_BYTES).and_then(|bytes| decode(&bytes).ok_or_else(damaged));
     let warn = |error: &io::Error| {
         if error.kind() != io::ErrorKind::NotFound {
-            tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "the list of replicas is unreadable and is written anew");
+            tracing::warn!(path = %path.display(), %error, "the list of replicas is unreadable and is written anew");
         }
     };
     read.inspect_err(warn).ok()

@@ -18,9 +18,6 @@ use tokio::{
 use super::{erased::Call, host::PlaneHost};
 use crate::duty::{Assignments, Duty, DutySource, Failure, FailureCause, PartitionKey, Replica};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::data_plane";
-
 /// Maximum number of calls of `lead`, `release`, `close` and `repair` that have just begun; further ones wait.
 const MAX_AT_ONCE: usize = 64;
 
@@ -76,7 +73,7 @@ impl Watchdog {
             Ok(Call::Duty(Duty::Lead(lead))) => lead.open(),
             Ok(Call::Duty(Duty::Release(release))) => {
                 if let Err(error) = release.released().await {
-                    tracing::warn!(target: LOG_TARGET, partition = %replica, code = error.code(), %error, "the release of a partition was not confirmed");
+                    tracing::warn!(partition = %replica, code = error.code(), %error, "the release of a partition was not confirmed");
                 }
             }
             Ok(Call::Duty(Duty::Follow(_) | Duty::Close(_)) | Call::Repair(_)) => {}
@@ -232,7 +229,6 @@ impl Watchdog {
 
     fn fail(&self, (method, key): (Method, PartitionKey), cause: FailureCause, reason: &str) -> Outcome {
         tracing::error!(
-            target: LOG_TARGET,
             node_id = self.assignments.me.node,
             reason,
             "a call of the data plane has failed"

@@ -14,9 +14,6 @@ use rivven_transport_rpc::internal::unix_ms;
 use super::Drainer;
 use crate::shards::servers;
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::drain::local";
-
 /// Interval at which a drained node checks whether it leads Raft.
 const TICK: Duration = Duration::from_millis(250);
 
@@ -39,7 +36,7 @@ impl Drainer<'_> {
             {
                 if mark.is_lost(&seen) {
                     let marked = self.mark_draining(MARK_TIMEOUT).await;
-                    tracing::info!(target: LOG_TARGET, node_id = seen.id(), error = ?marked.err(), "drained again after an interruption");
+                    tracing::info!(node_id = seen.id(), error = ?marked.err(), "drained again after an interruption");
                 } else if seen.status == NodeStatus::Draining && node.status().role == Role::Leader {
                     self.hand_over().await;
                 }
@@ -88,7 +85,7 @@ impl Drainer<'_> {
         if self.movable().await == 0
             && let Some(to) = peers.hand_over(node_id, Reason::Drained).await.run().await.to
         {
-            tracing::info!(target: LOG_TARGET, node_id, to, "this node is drained: handed over Raft leadership");
+            tracing::info!(node_id, to, "this node is drained: handed over Raft leadership");
         }
     }
 }

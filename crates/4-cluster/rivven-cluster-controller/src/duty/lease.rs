@@ -24,9 +24,6 @@ use tokio::{
 
 use super::replica::PartitionKey;
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::duty::lease";
-
 /// Default time that a leader may act after a quorum last confirmed its leadership.
 ///
 /// A successor waits this long plus a tenth, unless the leader has released the partition or its process is known to
@@ -171,7 +168,7 @@ pub(super) async fn renew(
             biased;
             Some(renewed) = running.next() => {
                 if let Err(error) = &renewed {
-                    tracing::debug!(target: LOG_TARGET, node_id, %error, "the leader lease was not renewed");
+                    tracing::debug!(node_id, %error, "the leader lease was not renewed");
                 }
                 timer.handle_result(Result::is_ok(&renewed));
                 continue;

@@ -11,9 +11,6 @@ use tokio::time::sleep;
 
 use super::{assignments::Assignments, conditions::Conditions};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::duty::recorder";
-
 /// Timeout for committing one command.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -40,7 +37,7 @@ pub(super) async fn run(raft: Arc<RaftHandle>, context: Arc<Context>, assignment
         context.problems.note(ProblemKind::ReplicaFailed, problem);
         for command in commands {
             if let Err(error) = raft.propose_replicas(command, TIMEOUT).await {
-                tracing::debug!(target: LOG_TARGET, node_id = assignments.me.node, %error, "the condition of replicas was not recorded");
+                tracing::debug!(node_id = assignments.me.node, %error, "the condition of replicas was not recorded");
                 sleep(RETRY_INTERVAL).await;
                 break;
             }

@@ -21,9 +21,6 @@ use super::{
 };
 use crate::{Duties, Duty, Lead, Release, ReportError, duty::DutySource, shard_status::SetStatus};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::shards";
-
 /// Longest time that a move waits for running calls, and then for `lose`. The controller waits for both.
 const MAX_STEP_TIME: Duration = Duration::from_secs(60);
 
@@ -161,7 +158,7 @@ impl<D: Send + Sync + 'static> Owner<D> {
                 Err(_) => "it has panicked".to_owned(),
             };
             let shard = lead.replica();
-            tracing::warn!(target: LOG_TARGET, node_id = self.context.local.node, %shard, ?error, "the program has failed to gain a shard");
+            tracing::warn!(node_id = self.context.local.node, %shard, ?error, "the program has failed to gain a shard");
             lock(&self.status.failures).insert(shard.partition, error);
             sleep(pause).await;
             pause = MAX_PAUSE.min(2 * pause);
@@ -192,7 +189,7 @@ impl<D: Send + Sync + 'static> Owner<D> {
             "work of shard {shard} did not end in time, and was cut: {}",
             cut.join(", ")
         );
-        tracing::warn!(target: LOG_TARGET, node_id = self.context.local.node, "{cut}");
+        tracing::warn!(node_id = self.context.local.node, "{cut}");
         if self.context.stage() > Stage::Up {
             *lock(&self.status.cut) = Some(cut);
         }

@@ -21,9 +21,6 @@ use crate::{
     reach::{FailureDetector, Timing, probe},
 };
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::node_watch";
-
 /// Keeps the controller's conclusions in the reports current while this node is the Raft leader. Never returns.
 pub async fn as_controller(peers: &Peers) {
     let context = &*peers.context;
@@ -109,7 +106,6 @@ async fn detect(peers: &Peers, mut detector: FailureDetector, timing: &Timing) {
             biased;
             Some((checked, finding)) = checks.next() => {
                 tracing::debug!(
-                    target: LOG_TARGET,
                     node_id = context.local.node,
                     peer = checked,
                     ?finding,

@@ -36,9 +36,6 @@ use crate::{
     reach::Reach,
 };
 
-/// `tracing` target of this module's log lines. Operators may refer to it in their log filters.
-const LOG_TARGET: &str = "rivven_cluster::fitness::survey";
-
 /// Number of times that the controller assesses the nodes during one polling interval. It polls the nodes only once per
 /// interval. Assessing more often lets a report take effect soon after it arrives.
 const CONCLUSIONS: u32 = 2;
@@ -349,12 +346,12 @@ fn publish(peers: &Peers, fitness: Fitnesses, ranks: BTreeMap<NodeId, Rank>) {
         for (start, verdict) in &fitness {
             let is_unfit = matches!(verdict, Fitness::LeaseLapsed | Fitness::DiskHung);
             if is_unfit && known.fitness.get(start) != Some(verdict) {
-                tracing::info!(target: LOG_TARGET, node_id, peer = start.node, ?verdict, "a node cannot serve");
+                tracing::info!(node_id, peer = start.node, ?verdict, "a node cannot serve");
             }
         }
         for (peer, Rank { slowness, .. }) in ranks.iter().filter(|(_, rank)| rank.slowness.is_some()) {
             if known.ranks.get(peer).and_then(|rank| rank.slowness) != *slowness {
-                tracing::warn!(target: LOG_TARGET, node_id, peer, ?slowness, "a node is slower than the others");
+                tracing::warn!(node_id, peer, ?slowness, "a node is slower than the others");
             }
         }
         let changed = known.fitness != fitness || known.ranks != ranks;

@@ -14,9 +14,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, tim
 
 use crate::reach::{Check, Finding, PINGS, ProbeResult, Tally, Timing};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::probe";
-
 /// Longest time that a host gets to refuse a packet, before the next one is sent.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(20);
 
@@ -93,7 +90,6 @@ pub(crate) fn serve_others(router: &Router, transport: &Transport, founders: &Ar
         async move {
             let result = probe(&transport, &founders, request).await;
             tracing::debug!(
-                target: LOG_TARGET,
                 node_id = transport.local().node,
                 peer = request.node,
                 ?result,

@@ -19,11 +19,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{
-    names::BackupName,
-    series::{BackupSeries, LOG_TARGET},
-    volume::BackupVolume,
-};
+use super::{names::BackupName, series::BackupSeries, volume::BackupVolume};
 use crate::{
     AuditEntry, AuditOutcome, BackupKind, BackupNote, BackupRun, BackupStatus, ProblemKind, SavedBackup,
     context::{Context, States},
@@ -122,7 +118,11 @@ pub(super) async fn run(
         context.problems.note(ProblemKind::BackupFailed, problem(&status));
         published.send_replace(Some(status.clone()));
         if let Err(cause) = note.store(&kv, Some(&run)).await {
-            tracing::warn!(target: LOG_TARGET, node_id = local.node, cause, "the cluster has not learned of this backup");
+            tracing::warn!(
+                node_id = local.node,
+                cause,
+                "the cluster has not learned of this backup"
+            );
         }
     }
 }
@@ -222,7 +222,7 @@ impl Writer<'_> {
     fn announce(&self, saved: &SavedBackup) {
         let file = saved.file.display().to_string();
         let node_id = self.context.local.node;
-        tracing::info!(target: LOG_TARGET, node_id, %file, bytes = saved.bytes, "backup written and verified");
+        tracing::info!(node_id, %file, bytes = saved.bytes, "backup written and verified");
         let audited = AuditEntry::new("backup.save", file, AuditOutcome::Done);
         self.context.audit.record(audited);
     }

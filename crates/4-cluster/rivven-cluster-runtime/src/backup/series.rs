@@ -14,9 +14,6 @@ use rivven_types::{ClusterId, NodeId};
 use super::names::{BackupName, Lacked, prefix, surplus, writer_of};
 use crate::{BackupRun, SavedBackup};
 
-/// Target of the log lines, which the log filters of operators may name.
-pub(super) const LOG_TARGET: &str = "rivven_cluster::backup::schedule";
-
 /// Backups that the schedule of one node, or the command `backup save`, keeps of one cluster in a directory. Several series
 /// can share a directory, and none touches the files of another. All methods block.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -233,7 +230,7 @@ impl BackupSeries {
                 }
                 // The file may be intact, and the only copy of another founding.
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, %error, "an old backup is kept, because it cannot be read");
+                    tracing::warn!(%error, "an old backup is kept, because it cannot be read");
                 }
             }
         }
@@ -248,7 +245,6 @@ impl BackupSeries {
         let aside = self.dir.join(name.set_aside_name(&self.prefix));
         rename(&self.dated(name), &aside)?;
         tracing::warn!(
-            target: LOG_TARGET,
             file = %aside.display(),
             "an earlier backup has writes that this cluster lacks; it is kept until you delete it"
         );

@@ -20,9 +20,6 @@ use crate::{
     status::Stage,
 };
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::joining";
-
 /// Initial and maximum delay between announcement attempts; doubles with each attempt.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
@@ -66,7 +63,7 @@ pub(crate) async fn join(
         }
         match Arc::clone(&context.founders).joined(founding).await {
             Ok(()) => {
-                tracing::info!(target: LOG_TARGET, node_id = context.local.node, contact, "admitted to the cluster");
+                tracing::info!(node_id = context.local.node, contact, "admitted to the cluster");
                 return context.founders.accepted();
             }
             Err(rejection) => context.wait_to_join(contact, &rejection.message),
@@ -130,7 +127,7 @@ pub async fn announce(context: &Context, published: &Published, raft: &RaftNode<
             }
             Err(error) => {
                 let node_id = context.local.node;
-                tracing::debug!(target: LOG_TARGET, node_id, %error, "not a member yet; trying again");
+                tracing::debug!(node_id, %error, "not a member yet; trying again");
                 note(&context.problems, Some(&error));
             }
         }

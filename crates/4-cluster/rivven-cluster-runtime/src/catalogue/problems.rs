@@ -6,9 +6,6 @@ use rivven_types::{NodeId, internal::lock};
 
 use crate::{Problem, ProblemKind};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::problems";
-
 /// Problems that an operator must fix, by code or by another key.
 #[derive(Debug)]
 pub struct Problems<K = &'static str> {
@@ -33,7 +30,6 @@ impl<K: Ord> Problems<K> {
         if known.get(&key) != Some(&problem) {
             let Problem { code, message } = &problem;
             tracing::error!(
-                target: LOG_TARGET,
                 node_id = self.node_id,
                 code,
                 problem = message,

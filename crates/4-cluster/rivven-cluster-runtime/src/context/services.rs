@@ -29,9 +29,6 @@ use crate::{
     status::services::{ServiceFinding, ServiceStatus, ServiceSurvey, is_name, shorten},
 };
 
-/// `tracing` target of this module's log lines. Operators may refer to it in their log filters.
-const LOG_TARGET: &str = "rivven_cluster::problems";
-
 /// Maximum number of services on a node. The limit includes this project's own services, of which there are up to six.
 const MAX_SERVICES: usize = 16;
 
@@ -354,7 +351,6 @@ impl Services {
         let logged = std::mem::replace(&mut *lock(&self.logged), codes);
         for finding in findings.iter().filter(|finding| !logged.contains(finding.code)) {
             tracing::error!(
-                target: LOG_TARGET,
                 node_id = self.node_id,
                 code = finding.code,
                 problem = finding.message,

@@ -4,14 +4,11 @@ use std::path::Path;
 
 use crate::StartError;
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::error::damaged_file";
-
 /// Removes a damaged file that the node can do without.
 ///
 /// # Errors
 /// The file cannot be removed.
 pub fn discard_damaged(path: &Path) -> Result<(), StartError> {
-    tracing::warn!(target: LOG_TARGET, path = %path.display(), "the file is damaged, and is replaced");
+    tracing::warn!(path = %path.display(), "the file is damaged, and is replaced");
     rivven_disk::remove(path).map_err(|cause| StartError::file(path, cause))
 }

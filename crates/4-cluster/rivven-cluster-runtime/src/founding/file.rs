@@ -15,9 +15,6 @@ use serde::{Deserialize, Serialize};
 use super::{Founder, Founding, FoundingId};
 use crate::StartError;
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::founding::file";
-
 /// Name of the founding file in a data directory.
 pub(crate) const FOUNDING_FILE: &str = "founding.json";
 
@@ -61,7 +58,7 @@ pub(crate) fn read(path: &Path, local: &LocalIdentity) -> Result<Option<Founding
         // Earlier releases recover a cluster without a change of the copy.
         (Ok(Some(file)), Some(copy)) if file == copy || file.succeeds(&copy) => Ok(Some(file)),
         (_, copy) => {
-            tracing::warn!(target: LOG_TARGET, path = %path.display(), "the founding is damaged or missing; its copy is used");
+            tracing::warn!(path = %path.display(), "the founding is damaged or missing; its copy is used");
             Ok(copy)
         }
     }

@@ -28,9 +28,6 @@ use super::{
 };
 use crate::{Problem, ProblemKind, StartError, catalogue::problems::Problems};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::founding::founders";
-
 /// Maximum number of remembered callers; exceeds the maximum number of founders.
 const MAX_CALLERS: usize = 64;
 
@@ -377,7 +374,6 @@ impl Founders {
                 )
             })?;
         tracing::info!(
-            target: LOG_TARGET,
             node_id = self.local.node,
             founding_id = %founding.id,
             founders = ?founding.founders.keys().collect::<Vec<_>>(),

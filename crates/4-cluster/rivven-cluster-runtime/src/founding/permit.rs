@@ -22,9 +22,6 @@ use rivven_transport::{LocalIdentity, identity::FoundingPermit};
 use rivven_types::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::founding::permit";
-
 /// Name of the order in a data directory.
 pub(crate) const ORDER_FILE: &str = "found.order";
 
@@ -81,7 +78,7 @@ pub(crate) struct Permit {
 impl Permit {
     pub(crate) fn open(local: LocalIdentity, data_dir: &Path, tls_dir: &Path) -> Self {
         let issued = FoundingPermit::read(tls_dir, local.cluster).unwrap_or_else(|error| {
-            tracing::warn!(target: LOG_TARGET, node_id = local.node, %error, "the permit to found a cluster is ignored");
+            tracing::warn!(node_id = local.node, %error, "the permit to found a cluster is ignored");
             None
         });
         Self {
@@ -136,7 +133,7 @@ impl Permit {
         };
         if let Err(error) = rivven_disk::remove(&self.order).and(marked) {
             let node_id = self.local.node;
-            tracing::warn!(target: LOG_TARGET, node_id, %error, "the permit to found a cluster is not marked as used");
+            tracing::warn!(node_id, %error, "the permit to found a cluster is not marked as used");
         }
     }
 

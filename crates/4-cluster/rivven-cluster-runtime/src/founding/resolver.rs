@@ -20,9 +20,6 @@ use tokio::{
 use super::{Starts, discovery::Discovery};
 use crate::{Problem, ProblemKind};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::founding::resolver";
-
 /// Initial and maximum timeout for all answers from one address; doubles with each attempt. If some of its nodes are
 /// down, the answers of the others are processed only after this time.
 const ANSWER_TIMEOUT: Backoff = Backoff::new(Duration::from_millis(500), MAX_ANSWER_TIMEOUT);
@@ -154,9 +151,9 @@ impl Resolver {
         let node_id = self.transport.local().node;
         let code = error.code();
         if began.elapsed() < EXPECTED_WITHIN && refusal(node_id, &error).is_none() {
-            tracing::info!(target: LOG_TARGET, node_id, peer = %addr, code, %error, "peer not reached yet; trying again");
+            tracing::info!(node_id, peer = %addr, code, %error, "peer not reached yet; trying again");
         } else {
-            tracing::warn!(target: LOG_TARGET, node_id, peer = %addr, code, %error, "peer not reached yet; trying again");
+            tracing::warn!(node_id, peer = %addr, code, %error, "peer not reached yet; trying again");
         }
     }
 

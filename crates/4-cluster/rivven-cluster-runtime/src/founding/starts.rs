@@ -19,9 +19,6 @@ use rivven_types::{BootEpoch, InstanceId, NodeId, internal::lock};
 
 use crate::{Problem, ProblemKind};
 
-/// `tracing` target of this module's log lines. Operators may refer to it in their log filters.
-const LOG_TARGET: &str = "rivven_cluster::founding::starts";
-
 /// Name of the file in the data directory.
 const FILE: &str = "starts";
 
@@ -125,7 +122,11 @@ impl Starts {
         {
             record.superseded_by = epoch;
             let node_id = self.local.node;
-            tracing::error!(target: LOG_TARGET, node_id, epoch, "the data directory is an old copy; the node takes no part");
+            tracing::error!(
+                node_id,
+                epoch,
+                "the data directory is an old copy; the node takes no part"
+            );
             let this = Arc::clone(self);
             self.tasks.spawn(async move { this.store().await });
         }

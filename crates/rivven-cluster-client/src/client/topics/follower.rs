@@ -23,9 +23,6 @@ use super::{
 };
 use crate::client::call_any::call_any;
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::client::topics";
-
 /// Time limit of a call, beyond the time for which a node delays its answer.
 const GRACE: Duration = Duration::from_secs(5);
 
@@ -95,7 +92,7 @@ impl Follower {
                 Err(error) => Some(error),
             };
             if let Some(error) = error {
-                tracing::debug!(target: LOG_TARGET, %error, "no node answered a client that follows the leaders of a topic");
+                tracing::debug!(%error, "no node answered a client that follows the leaders of a topic");
             }
             sleep(RETRY).await;
         }

@@ -12,9 +12,6 @@ use crate::{
     signal::Hangup,
 };
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_node::cli::reload";
-
 /// Task that reloads the configuration of `rivven-node run`.
 pub(crate) struct Reload {
     hangup: Hangup,
@@ -44,19 +41,15 @@ impl Reload {
     pub(crate) async fn run(mut self, node: Startup, token: PathBuf) {
         loop {
             self.hangup.next().await;
-            info!(
-                target: LOG_TARGET,
-                "SIGHUP: reloading the configuration; changed certificates are always reloaded"
-            );
+            info!("SIGHUP: reloading the configuration; changed certificates are always reloaded");
             if let Err(failure) = self.configuration() {
-                error!(target: LOG_TARGET, %failure, "the configuration was not reloaded");
+                error!(%failure, "the configuration was not reloaded");
             }
             // A node that is still starting reads its token at the end of its start.
             if let Some(admin) = node.admin() {
                 match AdminToken::load(&token) {
                     Ok(token) => admin.replace_token(token),
                     Err(error) => error!(
-                        target: LOG_TARGET,
                         %error,
                         file = %token.display(),
                         "the admin token was not reloaded"
@@ -73,7 +66,7 @@ impl Reload {
         let waiting = self.running.changed_settings(&next);
         if !waiting.is_empty() {
             let settings = waiting.join(", ");
-            warn!(target: LOG_TARGET, settings, "changed settings need a restart of the node");
+            warn!(settings, "changed settings need a restart of the node");
         }
         Ok(())
     }

@@ -84,7 +84,7 @@ impl Target {
             out.line(format_args!("the files belong to {user}"));
         }
         if let Some(warning) = origin_warning(restored.signature.as_ref()) {
-            tracing::warn!(target: LOG_TARGET, "{warning}");
+            tracing::warn!("{warning}");
         }
         match self.keeps_certificates {
             true => advise_in_place(&restored, out),
@@ -123,9 +123,6 @@ fn advise_in_place(restored: &Restored, out: &mut Output) {
         restored.node
     ));
 }
-
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_node::cli::snapshot";
 
 /// Reason why the author of a backup is not proven; `None` if it is.
 pub(crate) fn origin_warning(signature: Option<&BackupSignature>) -> Option<&'static str> {

@@ -4,7 +4,7 @@ use std::{fmt, io};
 
 use rivven_raft_client::system::{Features, System};
 
-use crate::state::erased::{ErasedSnapshot, LOG_TARGET, MachineType, contain};
+use crate::state::erased::{ErasedSnapshot, MachineType, contain};
 
 /// Decoded snapshot that has not replaced the current state yet.
 pub(crate) struct Decoded {
@@ -31,7 +31,6 @@ impl Decoded {
             let unread = io::copy(input, &mut io::sink())?;
             if unread > 0 {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     unread,
                     "the state machine did not read its snapshot to the end; if another release wrote it, state may be missing"
                 );

@@ -39,9 +39,6 @@ use crate::{
     tcp::{connection::connection_error, options::prepare_for_client},
 };
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_transport::quic::tcp_listener";
-
 /// Length of the operating system's listen queue. Connections wait in that queue until the node admits their
 /// handshakes, in order of arrival.
 const BACKLOG: i32 = 8_192;
@@ -94,7 +91,7 @@ pub(in crate::quic) async fn listen(
 ) {
     let socket = match TcpListener::from_std(socket) {
         Ok(socket) => socket,
-        Err(error) => return error!(target: LOG_TARGET, %error, "cannot accept clients over TCP"),
+        Err(error) => return error!(%error, "cannot accept clients over TCP"),
     };
     let budget = shared.connection_limits.tcp;
     // Set no separate limit per source address, because all clients behind a load balancer share one address.
@@ -118,7 +115,7 @@ pub(in crate::quic) async fn listen(
                         .spawn(Arc::clone(&listener).begin(stream, plain_addr(remote), permit));
                 }
                 Err(error) => {
-                    debug!(target: LOG_TARGET, %error, "cannot accept a client over TCP");
+                    debug!(%error, "cannot accept a client over TCP");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -145,12 +142,12 @@ impl Listener {
             Ok(None) => return,
             Err(error) if error.get_ref().is_some_and(|cause| cause.is::<ProxyHeader>()) => {
                 if let Some(suppressed) = self.shared.should_log(remote, "proxy-header", 0) {
-                    warn!(target: LOG_TARGET, %remote, reason = %error, suppressed, "refused connection");
+                    warn!(%remote, reason = %error, suppressed, "refused connection");
                 }
                 return;
             }
             // Log only at debug level, because the health checks of load balancers also cause this error.
-            Err(error) => return debug!(target: LOG_TARGET, %remote, %error, "no connection over TCP"),
+            Err(error) => return debug!(%remote, %error, "no connection over TCP"),
         };
         let shared = Arc::clone(&self.shared);
         let handshake = async move {

@@ -15,9 +15,6 @@ use rustix::fs::{CWD, Dir, Mode, OFlags, openat};
 
 use crate::cli::failure::Failure;
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_node::cli::snapshot::owner::unix";
-
 /// User and group of a file.
 #[derive(Clone, Copy, Debug)]
 struct Owner {
@@ -39,7 +36,7 @@ impl Owner {
     fn if_root(self, path: &Path) -> Option<Self> {
         if !geteuid().is_root() && geteuid().as_raw() != self.user {
             let path = path.display();
-            tracing::warn!(target: LOG_TARGET,
+            tracing::warn!(
                 "{path} belongs to {self}, who cannot use files of this user; run the command as root or as {self}"
             );
         }
@@ -112,7 +109,7 @@ impl Drop for RootFiles {
         };
         for path in entries(dir).into_iter().filter(is_of_node) {
             if let Err(error) = give(CWD, &path, *owner) {
-                tracing::warn!(target: LOG_TARGET,
+                tracing::warn!(
                     "cannot give {} to {owner}: {error}; do that with `chown`",
                     path.display()
                 );

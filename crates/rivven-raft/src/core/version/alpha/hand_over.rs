@@ -11,9 +11,6 @@ use crate::{
     types::{TypeConfig, log_id, vote},
 };
 
-/// Log target that the releases use for hand-overs.
-const LOG_TARGET: &str = "rivven_raft::core::hand_over";
-
 /// Time after which a leader gives up a hand-over, in leases. Usually the target or another voter is elected long
 /// before.
 const GIVE_UP_LEASES: u32 = 8;
@@ -50,7 +47,7 @@ async fn step_down_if_not_replaced(core: CoreHandle, to: NodeId) -> Result<(), R
     }
     let node_id = handing_over.leader_id.voted_for;
     let term = handing_over.leader_id.term;
-    tracing::warn!(target: LOG_TARGET, node_id, term, to, "no node has taken over; stepping down");
+    tracing::warn!(node_id, term, to, "no node has taken over; stepping down");
     let mut request = VoteRequest::new(
         vote(term.saturating_add(1), to, false),
         Some(log_id(term, u64::MAX)),
