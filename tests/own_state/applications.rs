@@ -1,6 +1,9 @@
 //! Time, timers, effects, watches and repeated commands, through wrong clocks and lost leaders.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    assert_matches,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use futures_util::FutureExt as _;
 use rivven_cluster::{HealthState, Outcome, monitoring::unix_ms};
@@ -67,10 +70,7 @@ fn a_timer_fires_at_its_time_on_the_next_leader_and_costs_nothing_before() {
         assert_eq!((waiting.index, waiting.answer.delays.len()), (set.index, 0));
         sleep(secs(4)).await;
         let rung = alarms.query_with_index(Linearizable, Query::All).await.unwrap();
-        assert!(
-            matches!(rung.answer.delays[..], [delay] if delay < Duration::from_millis(100)),
-            "{rung:?}"
-        );
+        assert_matches!(rung.answer.delays[..], [delay] if delay < Duration::from_millis(100));
         // The alarm and its mail.
         assert_eq!(rung.index, set.index + 2);
     });
@@ -131,10 +131,7 @@ fn an_effect_is_repeated_until_it_is_done_and_the_next_leader_has_a_higher_token
         sim.host(leader).boot().await;
         sim.verdict(|health| health.state == HealthState::Healthy).await;
         let done = sim.mail_server.lock().unwrap().attempts.clone();
-        assert!(
-            matches!(done[..], [run] if run.id == id && run.token > failed[0].token),
-            "{done:?}"
-        );
+        assert_matches!(done[..], [run] if run.id == id && run.token > failed[0].token);
     });
 }
 

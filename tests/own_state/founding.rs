@@ -1,5 +1,7 @@
 //! One node creates the first data of a state, and the other nodes copy it.
 
+use std::assert_matches;
+
 use rivven_cluster::{
     Cluster,
     monitoring::{HealthFinding, StateCondition},
@@ -27,10 +29,7 @@ fn all_replicas_begin_with_the_initial_value_of_one_node() {
             let sum = host.cluster().unwrap().state::<Sum<FIRST>>(NAME).unwrap();
             totals.push(sum.query(Linearizable, Query::Total).await.unwrap());
         }
-        assert!(
-            matches!(totals[..], [1, 1, 1] | [2, 2, 2] | [3, 3, 3]),
-            "{totals:?}"
-        );
+        assert_matches!(totals[..], [1, 1, 1] | [2, 2, 2] | [3, 3, 3]);
     });
 }
 

@@ -1,8 +1,11 @@
 //! A scheduled backup that lacks something never replaces the last one that has it.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    assert_matches,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use rivven_cluster::{
@@ -190,9 +193,6 @@ async fn a_restart_adds_no_incomplete_backup() {
         tokio::time::timeout(secs(60), attempt).await.unwrap();
         node.shutdown().await;
         let names = rivven_disk::names(dir.path()).unwrap();
-        assert!(
-            matches!(&names[..], [name] if name.ends_with("-incomplete")),
-            "{names:?}"
-        );
+        assert_matches!(&names[..], [name] if name.ends_with("-incomplete"));
     }
 }

@@ -1,6 +1,7 @@
 //! A sum as a state: in memory, in several releases, and on disk.
 
 use std::{
+    assert_matches,
     collections::HashMap,
     hash::{BuildHasher as _, RandomState},
     io::{Read, Write},
@@ -70,7 +71,7 @@ impl<const RELEASE: u8> State for Sum<RELEASE> {
     }
 
     fn query(&self, query: Query) -> u64 {
-        assert!(matches!(query, Query::Total), "bad query");
+        assert_matches!(query, Query::Total, "bad query");
         self.total
     }
 

@@ -10,7 +10,7 @@ use rivven_state::prelude::*;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Number of nodes that are tried at once. Each spends most of its time waiting for timers.
 const NODES_AT_ONCE: usize = 8;

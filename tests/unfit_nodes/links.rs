@@ -1,5 +1,7 @@
 //! Links that are cut, or too thin.
 
+use std::assert_matches;
+
 use rivven_cluster::{
     Consistency, Profile,
     topics::{NodeStatus, TopicChange},
@@ -140,7 +142,7 @@ fn reads_of_a_follower_do_not_wait_for_a_large_write_that_it_forwards() {
         };
         let (written, read) = tokio::join!(kv.put("large", vec![7; 1 << 20]), read);
         written.unwrap();
-        assert!(matches!(read, Ok(Ok(Some(_)))), "{read:?}");
+        assert_matches!(read, Ok(Ok(Some(_))));
     });
 }
 

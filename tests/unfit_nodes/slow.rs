@@ -1,6 +1,9 @@
 //! Nodes that serve, but worse than the others, and loads that are too high for all.
 
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::{
+    assert_matches,
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
+};
 
 use futures_util::future::join_all;
 use rivven_cluster::{
@@ -371,10 +374,8 @@ fn leases_adapt_to_disks_that_are_all_slow_and_no_election_is_claimed() {
                     .iter()
                     .filter(|found| found.state > HealthState::Healthy)
                     .collect();
-                assert!(
-                    matches!(found[..], [only] if only.code == "disk-slow" && only.nodes.len() == 3),
-                    "{health:#?}"
-                );
+                assert_matches!(found[..], [only] if only.code == "disk-slow" && only.nodes.len() == 3,
+                    "{health:#?}");
                 sleep(ms(300)).await;
             }
         };

@@ -5,6 +5,8 @@
     reason = "written like a program of a user, which fails by panicking"
 )]
 
+use std::assert_matches;
+
 use std::{io, time::Duration};
 
 use futures_util::future::try_join_all;
@@ -88,7 +90,7 @@ fn a_batch_that_arrives_too_early_does_not_hold_up_the_one_that_it_waits_for() {
         assert!(began.elapsed() < PROMPT, "{:?}", began.elapsed());
 
         let refused = append_batch(&log, 4, 100_000).await.unwrap_err();
-        assert!(matches!(refused, LogError::OutOfSequence { .. }), "{refused}");
+        assert_matches!(refused, LogError::OutOfSequence { .. }, "{refused}");
     });
 }
 

@@ -44,7 +44,7 @@ const PER_TOPIC_OR_GROUP: [&str; 3] = [
 const MAX_TOPICS_OR_GROUPS: usize = MAX_SERIES / 4;
 
 /// Time after its last report at which the series of a topic or group is removed.
-const EXPIRY: Duration = Duration::from_secs(300);
+const EXPIRY: Duration = Duration::from_mins(5);
 
 /// The same time while a new series needs the room. Reports come at least once a minute.
 const CROWDED_EXPIRY: Duration = Duration::from_secs(90);

@@ -4,6 +4,7 @@ mod model;
 mod signatures;
 
 use std::{
+    assert_matches,
     cmp::Ordering,
     fs,
     io::Cursor,
@@ -201,12 +202,9 @@ fn a_directory_has_one_writer_and_one_cluster() {
         DirectoryWriter::open(dir.path(), 0, &SaveOptions::new(cluster.into(), Vec::new())).err()
     };
     save(dir.path(), 100, 0, 0..1);
-    assert!(matches!(
-        refusal("other"),
-        Some(ArchiveError::OtherCluster { .. })
-    ));
+    assert_matches!(refusal("other"), Some(ArchiveError::OtherCluster { .. }));
     let _writer = open(dir.path(), 200, 0);
-    assert!(matches!(refusal("cluster"), Some(ArchiveError::Locked { .. })));
+    assert_matches!(refusal("cluster"), Some(ArchiveError::Locked { .. }));
 }
 
 #[test]
@@ -223,10 +221,7 @@ fn any_changed_cut_or_missing_file_is_named_and_the_next_backup_is_whole() {
                 .map_or_else(|| fs::remove_file(file), |bytes| fs::write(file, bytes))
                 .unwrap();
             let found = verify(dir, &Progress::default()).unwrap();
-            assert!(
-                matches!(&found[..], [ArchiveError::Damaged { path, .. }] if path == file),
-                "{found:?}"
-            );
+            assert_matches!(&found[..], [ArchiveError::Damaged { path, .. }] if path == file);
             assert!(
                 Archive::open(dir, &Selection::default())
                     .and_then(batches)
@@ -257,10 +252,7 @@ fn a_backup_never_builds_on_a_changed_file() {
         let (topic, copied) = copy(&directory, later_ms, 0..4);
         assert_eq!(copied, 4);
         let found = directory.take_damage();
-        assert!(
-            matches!(&found[..], [ArchiveError::Damaged { path, .. }] if *path == file),
-            "{found:?}"
-        );
+        assert_matches!(&found[..], [ArchiveError::Damaged { path, .. }] if *path == file);
         directory.finish(vec![topic], |_| true, Kind::Complete).unwrap();
         drop(directory);
         assert_eq!(offsets(dir, &Selection::default()), [0, 1, 2, 3]);

@@ -37,7 +37,7 @@ impl Default for ConsumerOptions {
             start: StartAt::Earliest,
             out_of_range: OutOfRange::Fail,
             commit_interval: Duration::from_secs(1),
-            progress_timeout: Duration::from_secs(300),
+            progress_timeout: Duration::from_mins(5),
             name: None,
             max_unacknowledged: 10_000,
         }

@@ -3,6 +3,8 @@
 mod damage;
 mod model;
 
+use std::assert_matches;
+
 use super::*;
 
 fn encoded(store: &KvStore) -> Vec<u8> {
@@ -57,10 +59,10 @@ fn puts_count_revisions_and_keep_the_revision_of_creation() {
 fn compare_and_swap_changes_only_what_is_as_expected() {
     let mut store = KvStore::new();
     let value = Some(bytes::Bytes::from_static(b"v"));
-    assert!(matches!(
+    assert_matches!(
         store.execute(KvCommand::cas("a", None, value.clone())),
         KvResponse::Written { .. }
-    ));
+    );
     assert_eq!(
         store.execute(KvCommand::cas("a", None, value.clone())),
         KvResponse::Conflict { current: Some(1) }
@@ -69,13 +71,13 @@ fn compare_and_swap_changes_only_what_is_as_expected() {
         store.execute(KvCommand::cas("b", Some(1), value)),
         KvResponse::Conflict { current: None }
     );
-    assert!(matches!(
+    assert_matches!(
         store.execute(KvCommand::cas("a", Some(1), None)),
         KvResponse::Deleted {
             previous: Some(1),
             ..
         }
-    ));
+    );
     assert!(store.is_empty());
 }
 

@@ -147,6 +147,8 @@ impl AsyncRuntime for NodeRuntime {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use rand::Rng;
     use rivven_transport_rpc::TaskGroup;
 
@@ -168,7 +170,7 @@ mod tests {
             .await;
         scope.group().abort();
         for task in task {
-            assert!(matches!(task.await, Err(NodeJoinError::NodeEnded)));
+            assert_matches!(task.await, Err(NodeJoinError::NodeEnded));
         }
         assert!(scope.group().join(Duration::from_secs(1)).await);
 

@@ -77,7 +77,7 @@ async fn check(values: u64, root: &Path) {
         before > state,
         "the state is as large as it should be: {before} bytes"
     );
-    save(node.backup(Duration::from_secs(300)).await.unwrap(), &file).await;
+    save(node.backup(Duration::from_mins(5)).await.unwrap(), &file).await;
     // The state's memory shrinks meanwhile when the log's store frees a buffer.
     let saved = peak().saturating_sub(before);
     let took = begun.elapsed();

@@ -30,7 +30,7 @@ const KEYS: u64 = 3;
 const MAX_OPERATIONS: usize = 4_000;
 
 /// Time to live of the sessions, in log time.
-const SESSION_TTL: Duration = Duration::from_secs(600);
+const SESSION_TTL: Duration = Duration::from_mins(10);
 
 /// Number of attempts at a write whose outcome is unknown.
 const ATTEMPTS: usize = 5;

@@ -29,7 +29,7 @@ pub(crate) const MAX_REPLY_BYTES: usize = 4 << 20;
 pub(crate) const MAX_BATCH: usize = 1_024;
 
 /// Time for which a state remembers the idempotency key of a command.
-pub(crate) const KEY_TIME: Duration = Duration::from_secs(300);
+pub(crate) const KEY_TIME: Duration = Duration::from_mins(5);
 
 /// Longest time for which a node lets a [`Read`] wait for its reply to change.
 pub(crate) const MAX_WAIT: Duration = Duration::from_secs(20);

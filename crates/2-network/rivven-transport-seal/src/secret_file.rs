@@ -164,7 +164,7 @@ pub(crate) fn from_hex<const N: usize>(text: &str) -> Option<Zeroizing<[u8; N]>>
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use std::{assert_matches, fs};
 
     use super::*;
 
@@ -181,6 +181,6 @@ mod tests {
             assert_eq!(read(bytes).unwrap(), "pem");
         }
         assert_eq!(read(b"# caf\xe9\npem").unwrap(), "# caf\u{fffd}\npem");
-        assert!(matches!(read(b"0\x82\x01\x00"), Err(ReadError::NotText)));
+        assert_matches!(read(b"0\x82\x01\x00"), Err(ReadError::NotText));
     }
 }

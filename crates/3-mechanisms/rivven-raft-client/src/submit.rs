@@ -393,6 +393,8 @@ impl Attempts {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn unknown() -> Attempt {
@@ -407,10 +409,10 @@ mod tests {
     fn only_what_can_be_repeated_is_tried_again_after_an_unknown_outcome() {
         let mut once = Attempts::new(false);
         assert!(once.settle(Attempt::Retry("elsewhere".into())).is_none());
-        assert!(matches!(
+        assert_matches!(
             once.settle(unknown()).as_deref(),
             Some([Err(ProposeError::Unknown { .. })])
-        ));
+        );
 
         let mut session = Attempts::new(true);
         assert!(session.settle(unknown()).is_none());
@@ -423,10 +425,7 @@ mod tests {
     fn what_was_never_tried_is_not_done() {
         let mut attempts = Attempts::new(true);
         let refused = attempts.settle(overloaded());
-        assert!(matches!(
-            refused.as_deref(),
-            Some([Err(ProposeError::Overloaded)])
-        ));
+        assert_matches!(refused.as_deref(), Some([Err(ProposeError::Overloaded)]));
         assert_eq!(
             attempts.down(Down::Stopped(String::new()).into()).outcome(),
             Outcome::NotDone

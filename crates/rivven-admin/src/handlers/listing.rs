@@ -34,7 +34,7 @@ const SHARE: FairShare = FairShare {
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Longest time for which one listing is sent.
-const LISTING_TIMEOUT: Duration = Duration::from_secs(600);
+const LISTING_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Last bytes of a listing. An error can be answered only before the first piece.
 type Written = Result<Bytes, ApiError>;

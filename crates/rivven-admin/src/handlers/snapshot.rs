@@ -30,7 +30,7 @@ use crate::{
 pub const MAX_BACKUPS: usize = 2;
 
 /// Time limit for writing the snapshot.
-const SNAPSHOT_TIME: Duration = Duration::from_secs(600);
+const SNAPSHOT_TIME: Duration = Duration::from_mins(10);
 
 /// Time after which a backup is aborted because its client reads nothing. This frees the snapshot file and the
 /// permit.

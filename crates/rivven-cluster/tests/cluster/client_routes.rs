@@ -1,6 +1,6 @@
 //! Clients that cannot reach the leader, or that outlive the nodes that they began with.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use rivven_cluster::{
     Client, ClientConfig, Cluster, Consistency, KvTxn, WriteError,
@@ -69,10 +69,8 @@ async fn a_follower_relays_with_the_permissions_and_the_name_of_the_client() {
     assert!(refused.to_string().contains("key-not-granted"), "{refused}");
     let lease = nodes[0].kv().grant_lease(TIMEOUT).await.unwrap();
     let foreign = kv.revoke_lease(lease).await.unwrap_err();
-    assert!(
-        matches!(&foreign, WriteError::Refused(refusal) if refusal.code == "lease-not-owned"),
-        "{foreign}"
-    );
+    assert_matches!(&foreign, WriteError::Refused(refusal) if refusal.code == "lease-not-owned",
+        "{foreign}");
     let foreign = kv.lease(lease, Consistency::Linearizable).await.unwrap_err();
     assert!(foreign.to_string().contains("lease-not-owned"), "{foreign}");
     let own = kv.grant_lease(TIMEOUT).await.unwrap();

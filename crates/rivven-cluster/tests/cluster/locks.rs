@@ -1,6 +1,7 @@
 //! Locks and elections: one holder at a time, with rising tokens, among nodes and remote clients.
 
 use std::{
+    assert_matches,
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
@@ -22,7 +23,7 @@ use crate::common::{TIMEOUT, new_rig};
 const SHORT: Duration = Duration::from_secs(1);
 
 /// Time to live that no test waits for: the lock changes hands only by a release.
-const LONG: Duration = Duration::from_secs(600);
+const LONG: Duration = Duration::from_mins(10);
 
 async fn acquire(lock: &Lock) -> LockGuard {
     timeout(TIMEOUT, lock.lock()).await.expect("not in time").unwrap()
@@ -284,10 +285,7 @@ async fn a_shutdown_releases_dropped_guards_and_no_others() {
     drop(acquire(&lock(nodes[2].kv(), "of-node")).await);
     let warnings = nodes[2].shutdown().await.warnings;
     let of_locks = Vec::from_iter(warnings.iter().filter(|warning| warning.contains("lock")));
-    assert!(
-        matches!(of_locks[..], [warning] if warning.contains("elections held, so")),
-        "{warnings:?}"
-    );
+    assert_matches!(of_locks[..], [warning] if warning.contains("elections held, so"));
     for name in ["of-client", "of-node"] {
         drop(acquire(&lock(nodes[0].kv(), name)).await);
     }

@@ -1,6 +1,6 @@
 //! A cluster of one node, and starts that must fail.
 
-use std::{collections::BTreeMap, net::UdpSocket, path::PathBuf, time::Duration};
+use std::{assert_matches, collections::BTreeMap, net::UdpSocket, path::PathBuf, time::Duration};
 
 use crate::common::{Rig, TIMEOUT, eventually, new_rig, problem, refused};
 use rivven_cluster::{
@@ -140,7 +140,7 @@ async fn keys_change_together_and_end_with_their_lease(node: &Cluster) {
     };
     let lost = kv.txn(claim("you")).await.unwrap();
     assert_eq!((lost.succeeded, lost.revision), (false, before.revision));
-    assert!(matches!(&lost.results[..], [KvOpResult::Range { entries, .. }] if entries[0].1.value == "me"));
+    assert_matches!(&lost.results[..], [KvOpResult::Range { entries, .. }] if entries[0].1.value == "me");
 
     let mut watch = kv
         .watch(KeyRange::key("lock"), WatchFrom::Revision(before.revision + 1))

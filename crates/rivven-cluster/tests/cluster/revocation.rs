@@ -58,7 +58,7 @@ async fn a_revoked_client_is_disconnected_within_a_second_and_needs_a_new_key() 
     assert_eq!(revocation.reason, "stolen");
 
     // The clock of the machine that issued this one is fast, and no member has reported it yet.
-    let fast = dated(&nodes, "fast", Duration::from_secs(300));
+    let fast = dated(&nodes, "fast", Duration::from_mins(5));
     let client = Client::connect(config(&nodes, "fast")).await.unwrap();
     client.kv().put("a", "1").await.unwrap();
     clusters[1].revoke(Revoke::Holder(fast), "").await.unwrap();

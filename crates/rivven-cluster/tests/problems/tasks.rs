@@ -1,6 +1,6 @@
 //! A node whose task has failed, or whose Raft has stopped.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use tokio::time::sleep;
 
@@ -17,7 +17,7 @@ async fn a_node_without_its_controller_gives_up_all_leadership() {
     rig.node(1).lifecycle().supervisor().plant_panic("controller");
     sleep(Duration::from_secs(30)).await;
     assert!(rig.node(1).liveness().iter().any(|check| !check.ok));
-    assert!(matches!(rig.node(2).status().controller, Some(2 | 3)));
+    assert_matches!(rig.node(2).status().controller, Some(2 | 3));
     assert_eq!(led_by_first(rig.node(2)), 0);
 
     rig.restart(1).await;
@@ -36,6 +36,6 @@ async fn a_node_whose_raft_has_stopped_loses_all_leadership() {
     let _ = rig.node(2).kv().put("k", "v").await;
     sleep(Duration::from_secs(30)).await;
     assert!(rig.node(1).liveness().iter().any(|check| !check.ok));
-    assert!(matches!(rig.node(2).status().controller, Some(2 | 3)));
+    assert_matches!(rig.node(2).status().controller, Some(2 | 3));
     assert_eq!(rig.node(2).partitions().assignments().leaders_of(1), 0);
 }

@@ -25,7 +25,7 @@ use crate::{error::GroupError, groups::scan::GroupScan, types::PartitionId};
 
 /// A group with members is reported as stalled if one of its offsets has not moved for this long while records are
 /// waiting.
-const STALL_LIMIT: Duration = Duration::from_secs(300);
+const STALL_LIMIT: Duration = Duration::from_mins(5);
 
 /// Group, topic and partition.
 type Key = (String, TopicId, u32);

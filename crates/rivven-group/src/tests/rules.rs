@@ -1,6 +1,6 @@
 //! Rules of the protocol, and traps that other projects have met, as transcripts.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use rivven_cluster::{
     TopicId,
@@ -79,10 +79,7 @@ impl Rig {
             let response = self
                 .store
                 .execute(KvCommand::Txn(Head { node, token, after }.txn(ops)));
-            assert!(
-                matches!(response, KvResponse::Txn { succeeded: true, .. }),
-                "{response:?}"
-            );
+            assert_matches!(response, KvResponse::Txn { succeeded: true, .. });
             self.core.handle_written(self.store.revision());
         }
     }
@@ -288,7 +285,7 @@ fn a_waiting_heartbeat_is_answered_early_only_with_news() {
     rig.partitions = 2;
     rig.pass(Duration::ZERO);
     let answer = rig.core.answer(&heartbeat, false);
-    assert!(matches!(answer, Some(Answer::Assigned(seen)) if seen.partitions.len() == 2));
+    assert_matches!(answer, Some(Answer::Assigned(seen)) if seen.partitions.len() == 2);
 }
 
 #[test]
@@ -369,7 +366,7 @@ fn the_largest_group_is_stored_in_valid_transactions_and_admits_no_more() {
         let request = Request::new("g", &member(&name.to_string()), join(None));
         rig.core.handle_request(rig.now, &request).unwrap();
     }
-    assert!(matches!(rig.ask("more", join(None)), Answer::Full(text) if text.contains("20000 members")));
+    assert_matches!(rig.ask("more", join(None)), Answer::Full(text) if text.contains("20000 members"));
     assert_eq!(rig.record("19999").assigned.len(), 5);
     // Three of the 128 operations of a transaction are for the head, `active` and `idle`.
     assert_eq!(rig.store.revision(), 20_000_u64.div_ceil(125));
@@ -385,8 +382,8 @@ fn a_member_may_take_the_last_byte_of_a_quota_but_no_more() {
     let needed = quota_bytes(request.sources().unwrap());
     let check = |client, total| rig.core.check_room(&request, Room { client, total });
     assert_eq!(check(needed, needed), Ok(()));
-    assert!(matches!(check(needed - 1, needed), Err(Answer::Full(text)) if text.contains("`client-bytes`")));
-    assert!(matches!(check(needed, needed - 1), Err(Answer::Full(text)) if text.contains("`total-bytes`")));
+    assert_matches!(check(needed - 1, needed), Err(Answer::Full(text)) if text.contains("`client-bytes`"));
+    assert_matches!(check(needed, needed - 1), Err(Answer::Full(text)) if text.contains("`total-bytes`"));
 }
 
 #[test]

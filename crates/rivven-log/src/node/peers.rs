@@ -42,7 +42,7 @@ const TIME_PER_BYTE: Duration = Duration::from_micros(200);
 
 /// Longest timeouts of the two calls.
 const LIVE_TIMEOUT: Duration = Duration::from_secs(10);
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Queues a follower for its next piece.
 pub(super) fn send(node: &Arc<Node>, due: Due) {

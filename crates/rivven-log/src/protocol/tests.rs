@@ -4,7 +4,7 @@ mod expiry;
 mod guards;
 mod restore;
 
-use std::{io, time::Duration};
+use std::{assert_matches, io, time::Duration};
 
 use bytes::BytesMut;
 use rivven_cluster::{LeaderEpoch, duties::Start, topics::PartitionEpoch};
@@ -305,7 +305,7 @@ fn a_follower_refuses_earlier_leaders_and_overtaken_pieces() {
     pair.core.handle_trimmed(1);
     pair.exchange();
     let restart = pair.exchange().unwrap();
-    assert!(matches!(restart.content, Content::Restart(_)));
+    assert_matches!(restart.content, Content::Restart(_));
     pair.replicate();
     assert_eq!(pair.theirs.copy(restart).unwrap(), Answer::Refused);
     assert_eq!(pair.disk.offsets(), 1..2);

@@ -1,6 +1,6 @@
 //! Things that must have an end.
 
-use std::{path::Path, sync::atomic::Ordering, time::Duration};
+use std::{assert_matches, path::Path, sync::atomic::Ordering, time::Duration};
 
 use futures_util::future::try_join_all;
 use rivven_cluster::{NodeId, TopicSpec, monitoring::unix_ms};
@@ -80,10 +80,7 @@ async fn a_repeated_first_batch_of_an_own_producer_is_never_stored_twice() {
     }
     displace_producers(&log).await;
     let repeated = log.repeat_numbered(first(1), ["once"], sent_ms).await;
-    assert!(
-        matches!(repeated, Err(LogError::ProducerForgotten)),
-        "{repeated:?}"
-    );
+    assert_matches!(repeated, Err(LogError::ProducerForgotten));
     assert_eq!(log.offsets().await.unwrap(), 0..4_097);
 }
 

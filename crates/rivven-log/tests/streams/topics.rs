@@ -1,6 +1,6 @@
 //! Records with keys, producers and readers of whole topics, seeks and deletions.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{assert_matches, collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
 use rivven_cluster::{Position, TopicSpec, hashring::key_partition, monitoring::unix_ms};
@@ -97,7 +97,7 @@ async fn a_batch_that_overtakes_another_waits_for_it() {
     assert_eq!(append(0, 0).await.unwrap(), 0);
     let (third, second) = tokio::join!(append(2, 0), append(1, 20));
     assert_eq!((second.unwrap(), third.unwrap()), (1, 2));
-    assert!(matches!(append(4, 0).await, Err(LogError::OutOfSequence { .. })));
+    assert_matches!(append(4, 0).await, Err(LogError::OutOfSequence { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -50,7 +50,7 @@ const DEFAULT_CLUSTER: &str = "rivven";
 const DEFAULT_VOTER_TARGET: usize = 5;
 
 /// Default time without an answer after which a voter is replaced.
-const DEFAULT_REPLACE_AFTER: Duration = Duration::from_secs(600);
+const DEFAULT_REPLACE_AFTER: Duration = Duration::from_mins(10);
 
 /// Shortest time without an answer after which a member no longer counts as alive. Longer with long election
 /// timeouts.

@@ -61,7 +61,7 @@ use crate::{
 const SNAPSHOT_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time limit for a peer to restore a received snapshot.
-const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
+const INSTALL_TIMEOUT: Duration = Duration::from_mins(10);
 
 type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 type StreamingResult<T> = Result<T, StreamingError<TypeConfig>>;

@@ -1,7 +1,7 @@
 //! Tests of the faults that `docs/design/openraft.md` lists. The stable openraft passes them by itself, and the alpha
 //! with our guards.
 
-use std::{collections::BTreeMap, ops::RangeInclusive};
+use std::{assert_matches, collections::BTreeMap, ops::RangeInclusive};
 
 use openraft::{
     EntryPayload,
@@ -72,7 +72,7 @@ pub(super) fn append(term: u64, prev: Option<u64>, entries: Vec<LogEntry>, commi
 
 async fn send(peer: &Transport, request: Append) {
     let answer = call::<AppendEntries>(peer, &request.into()).await;
-    assert!(matches!(answer, Ok(WireAppendResponse::Success)), "{answer:?}");
+    assert_matches!(answer, Ok(WireAppendResponse::Success));
 }
 
 /// Snapshot of an empty state up to an entry of term 9.
@@ -245,7 +245,7 @@ async fn a_heartbeat_is_answered_only_after_the_entries_before_it_are_synced() {
         let mut answer = std::pin::pin!(call::<Heartbeat>(&leader, &heartbeat));
         assert!(timeout(ms(100), &mut answer).await.is_err());
         disk.unhang();
-        assert!(matches!(answer.await, Ok(WireAppendResponse::Success)));
+        assert_matches!(answer.await, Ok(WireAppendResponse::Success));
     };
     tokio::join!(send(&leader, append(9, Some(5), entries(6..=6), None)), later);
 }

@@ -6,7 +6,7 @@ mod spread;
 mod watch;
 mod watch_cost;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{assert_matches, collections::BTreeMap, sync::Arc, time::Duration};
 
 use rivven_raft_client::{Client, ProposeOptions, session::Submitter};
 use rivven_raft_client::{Consistency, ProposeError, RIVVEN_FEATURE, RaftConfig, system::SystemCommand};
@@ -193,10 +193,8 @@ async fn what_was_committed_and_whose_answer_was_lost_is_done_once() {
     let read = client.get("k", Consistency::Linearizable).await.unwrap();
     let entry = read.value.unwrap();
     assert_eq!(entry.version, 1, "applied once");
-    assert!(
-        matches!(written, KvResponse::Written { revision, .. } if revision == entry.mod_revision),
-        "the first answer: {written:?}"
-    );
+    assert_matches!(written, KvResponse::Written { revision, .. } if revision == entry.mod_revision,
+        "the first answer: {written:?}");
     assert_ne!(client.leader(), Some(old));
 }
 
@@ -334,10 +332,7 @@ async fn a_client_holds_keys_by_a_lease_and_changes_several_at_once() {
         .then(KvOp::put("a", "1"))
         .then(KvOp::put("b", "2"));
     let done = client.propose(KvCommand::Txn(txn)).await.unwrap();
-    assert!(
-        matches!(done, KvResponse::Txn { succeeded: true, .. }),
-        "{done:?}"
-    );
+    assert_matches!(done, KvResponse::Txn { succeeded: true, .. });
     let found = client.lease(lease, Consistency::Linearizable).await.unwrap();
     let found = found.value.unwrap();
     assert_eq!((found.id, found.ttl_ms, found.keys), (lease, 5_000, 1));

@@ -2,7 +2,7 @@
 //! interruption.
 
 use std::{
-    fs,
+    assert_matches, fs,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -152,7 +152,7 @@ async fn a_restored_group_keeps_its_state_and_gives_no_number_out_again() {
     let fabric = Fabric::new();
     let nodes = old_group(&fabric, root.path()).await;
     put(&nodes[0], "kept", "value").await;
-    let session = nodes[0].open_session(Duration::from_secs(600)).await.unwrap();
+    let session = nodes[0].open_session(Duration::from_mins(10)).await.unwrap();
     let mut last = 0;
     for key in ["a", "b"] {
         nodes[0].finalize_feature("rivven", 1).await.unwrap();
@@ -180,12 +180,12 @@ async fn a_restored_group_keeps_its_state_and_gives_no_number_out_again() {
     put(&node, "after", "2").await;
     let revision = read(&node, KvStore::revision).await;
     assert_eq!(revision, founder().at_ms * 1_000 + 1);
-    let again = node.open_session(Duration::from_secs(600)).await.unwrap();
+    let again = node.open_session(Duration::from_mins(10)).await.unwrap();
     assert!(again.id().0 > session.id().0 + REFOUNDING_GAP / 2);
     // A watch from beyond the backup has seen revisions that no longer exist.
     let mut watch = node.watch_kv(KeyRange::all(), WatchFrom::Revision(last + 1_000));
     let ended = watch.next().await.unwrap_err();
-    assert!(matches!(ended, KvWatchError::Compacted { .. }), "{ended}");
+    assert_matches!(ended, KvWatchError::Compacted { .. }, "{ended}");
 
     let refoundings = node.refoundings().await;
     assert_eq!(refoundings.len(), 1);
@@ -296,7 +296,7 @@ async fn a_survivor_without_a_quorum_names_the_stale_backup_and_gives_it() {
         node.shutdown().await;
     }
     let begun = tokio::time::Instant::now();
-    let refused = nodes[0].backup(Duration::from_secs(600)).await.unwrap_err();
+    let refused = nodes[0].backup(Duration::from_mins(10)).await.unwrap_err();
     assert!(
         refused.code() == "no-leader" && refused.to_string().contains("--stale"),
         "{refused}"
@@ -326,7 +326,7 @@ async fn a_node_whose_files_were_deleted_is_backed_up_and_goes_on() {
         put(&node, "k", value).await;
         let backup = node.backup(WAIT).await.unwrap();
         assert_eq!(restored_value(backup, root.path()).await.as_deref(), Some(value));
-        tokio::time::sleep(Duration::from_secs(120)).await;
+        tokio::time::sleep(Duration::from_mins(2)).await;
         assert_eq!(node.status().stopped, None);
     }
 }

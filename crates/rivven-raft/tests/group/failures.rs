@@ -1,6 +1,6 @@
 //! Groups with failed or isolated nodes.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use rivven_raft::{
     Consistency, Fabric, Outcome, ProposeError, ReadError,
@@ -25,7 +25,7 @@ async fn a_leader_cut_off_is_replaced_and_answers_nothing_linearizable() {
     let read = old
         .read_within(Consistency::Linearizable, within, |kv| value(kv, "a"))
         .await;
-    assert!(matches!(read, Err(ReadError::NoLeader { .. })), "{read:?}");
+    assert_matches!(read, Err(ReadError::NoLeader { .. }));
     let options = ProposeOptions::within(within);
     let lost = old
         .propose_with(KvCommand::put("a", "lost"), options)

@@ -1,6 +1,6 @@
 //! Proposals and reads in a healthy group, and during transfers of leadership.
 
-use std::{collections::BTreeMap, sync::atomic::AtomicUsize, time::Duration};
+use std::{assert_matches, collections::BTreeMap, sync::atomic::AtomicUsize, time::Duration};
 
 use rivven_raft::{
     ApplyCtx, Consistency, Fabric, Outcome, RaftNode, StateMachine,
@@ -87,7 +87,7 @@ async fn leadership_moves_to_the_node_asked_for_under_load_without_a_failed_writ
     tokio::join!(futures_util::future::join_all(writers), transfers);
     assert_eq!(written.load(std::sync::atomic::Ordering::Relaxed), 300);
     let error = nodes[0].transfer_leader(9).await.unwrap_err();
-    assert!(matches!(error, TransferError::NotAVoter { to: 9, .. }));
+    assert_matches!(error, TransferError::NotAVoter { to: 9, .. });
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
 //! Log time, leases, sessions, feature levels and digests in running groups.
 
-use std::{path::Path, time::Duration};
+use std::{assert_matches, path::Path, time::Duration};
 
 use crate::common::*;
 use rivven_raft::{
@@ -171,7 +171,7 @@ async fn a_session_ends_when_it_is_not_used_and_says_so() {
     }
     sleep(Duration::from_secs(8)).await;
     let error = session.propose(put(), WAIT).await.unwrap_err();
-    assert!(matches!(error, ProposeError::SessionLost { .. }), "{error}");
+    assert_matches!(error, ProposeError::SessionLost { .. }, "{error}");
     assert_eq!(session.renew().await.unwrap_err().code(), "session-lost");
     let read = nodes[1].read(rivven_raft::Consistency::Linearizable, KvStore::revision);
     assert_eq!(read.await.unwrap().value, 4);
@@ -237,24 +237,19 @@ async fn what_a_member_cannot_understand_is_refused_until_every_member_can() {
         (0, 1)
     );
     let error = nodes[0].finalize_feature("adds", 2).await.unwrap_err();
-    assert!(
-        matches!(
-            error,
-            FinalizeError::Unsupported {
-                node: 3,
-                supported: 1,
-                ..
-            }
-        ),
+    assert_matches!(
+        error,
+        FinalizeError::Unsupported {
+            node: 3,
+            supported: 1,
+            ..
+        },
         "{error}"
     );
     nodes[2].shutdown().await;
     assert_eq!(nodes[0].features().await.silent, [3].into());
     let error = nodes[0].finalize_feature("adds", 2).await.unwrap_err();
-    assert!(
-        matches!(error, FinalizeError::Unreachable { node: 3, .. }),
-        "{error}"
-    );
+    assert_matches!(error, FinalizeError::Unreachable { node: 3, .. }, "{error}");
 
     // The upgraded node keeps its state in memory, so it restarts empty and catches up from the others.
     nodes[2] = count(&fabric, 3, 2).start().await.unwrap();

@@ -1,5 +1,7 @@
 //! Tests of the checker: invalid histories, and small histories that are compared with a brute-force search.
 
+use std::assert_matches;
+
 use super::*;
 use crate::rng::Chance;
 
@@ -293,9 +295,6 @@ fn long_histories_are_decided_whatever_their_unknown_outcomes() {
             .skip(2_500)
             .find(|operation| !operation.sees.is_empty());
         read.unwrap().sees = vec![(0, Sight::Is(stale))];
-        assert!(
-            matches!(check(&history), Verdict::Impossible { .. }),
-            "seed {seed}"
-        );
+        assert_matches!(check(&history), Verdict::Impossible { .. }, "seed {seed}");
     }
 }

@@ -19,7 +19,7 @@ use crate::{
 
 /// Timestamps of the sample commands. They count from `START`, which is a duration since 1970. Consecutive commands are
 /// `STEP_SECONDS` apart, which is long enough for short timeouts of the state to expire.
-const START: Duration = Duration::from_secs(1_800_000_000);
+const START: Duration = Duration::from_hours(500000);
 const STEP_SECONDS: u64 = 60;
 
 /// State with its samples, as the program has given them.

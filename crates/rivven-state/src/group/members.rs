@@ -228,6 +228,8 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use rivven_cluster::membership::InstanceId;
 
     use super::{MemberEdit::*, *};
@@ -314,10 +316,10 @@ mod tests {
                 plan.group.configs
             );
         }
-        assert!(matches!(
+        assert_matches!(
             plan(three(), members(&[1, 2], &[]), "ssr").next(),
             Some(Step::Edit(Add(3, ..)))
-        ));
+        );
     }
 
     #[test]

@@ -51,7 +51,7 @@ pub fn record_of(subject: &Subject, certificate: &CertificateDer<'_>) -> Option<
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::{assert_matches, collections::BTreeSet};
 
     use rivven_transport_rpc::identity::ParseNameError;
     use rivven_types::ClusterId;
@@ -88,13 +88,13 @@ mod tests {
         assert!(!revoked.contains(&record), "issued later, or to another holder");
         let future = record.issued_s - CLOCK_TOLERANCE_S - 1;
         let found = revoked.find(&record, future).unwrap();
-        assert!(matches!(found, RevokedBy::Future { .. }), "{found:?}");
+        assert_matches!(found, RevokedBy::Future { .. });
         assert_eq!(revoked.find(&record, future + 1), None);
         revoked.holders.insert(holder, record.issued_s);
         assert!(revoked.contains(&record));
         revoked.keys.insert(record.key);
         let found = revoked.find(&record, record.issued_s).unwrap();
-        assert!(matches!(found, RevokedBy::Date { .. }), "{found:?}");
+        assert_matches!(found, RevokedBy::Date { .. });
         let by_serial = Revocations {
             serials: BTreeSet::from([record.serial.clone()]),
             ..Revocations::default()

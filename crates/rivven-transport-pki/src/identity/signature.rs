@@ -311,6 +311,8 @@ fn message(purpose: &str, at_s: u64, digest: &[u8; 32]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use rivven_crypto::KeyKind;
 
     use super::*;
@@ -400,10 +402,10 @@ mod tests {
             }
             let client = ours.identity(&Subject::Client(Label::new("billing").unwrap()));
             let by_client = client.sign("backup", &digest).unwrap();
-            assert!(matches!(
+            assert_matches!(
                 by_client.check_signer(CLUSTER, &ours.authorities()),
                 Err(SignatureError::OtherSigner { .. })
-            ));
+            );
         }
     }
 }

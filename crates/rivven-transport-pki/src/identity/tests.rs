@@ -168,7 +168,7 @@ fn certificates_can_be_renewed_and_issued_for_new_nodes() {
     .unwrap();
     let identity = NodeIdentity::load(&one).unwrap();
     let ended = Validity {
-        not_before: Duration::from_secs(978_307_200),
+        not_before: Duration::from_hours(271752),
         not_after: Duration::from_secs(978_307_300),
     };
     let name = NodeName { cluster, node: 1 };
@@ -178,7 +178,7 @@ fn certificates_can_be_renewed_and_issued_for_new_nodes() {
     assert_eq!(issue_node(out, 1).unwrap(), Issued::Renewed);
     // The certificate is not valid yet, or damaged.
     let ahead = Validity {
-        not_before: Duration::from_secs(4_102_444_800),
+        not_before: Duration::from_hours(1139568),
         not_after: Duration::from_secs(4_102_444_900),
     };
     let ahead = authority.sign_request(&identity.request().unwrap(), name, ahead);

@@ -145,6 +145,8 @@ impl PingCheck {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::limits::{CLIENT_PACE, MEMBER_PACE};
 
@@ -254,10 +256,10 @@ mod tests {
 
     #[test]
     fn only_a_member_closes_an_unused_connection() {
-        assert!(matches!(
+        assert_matches!(
             run(MEMBER_PACE, u64::MAX, |_| (1, 0)),
             (_, PingAction::Unused, 30_000..31_000)
-        ));
+        );
         assert_eq!(run(CLIENT_PACE, u64::MAX, |_| (1, 0)).2, 60_000);
     }
 }

@@ -350,7 +350,7 @@ async fn a_due_certificate_is_renewed_without_a_reminder() {
     let ca = authority();
     // The random share has passed as well, but three quarters of the lifetime have not.
     let due = Validity {
-        not_before: now() - Duration::from_secs(72_000),
+        not_before: now() - Duration::from_hours(20),
         not_after: now() + Duration::from_secs(28_000),
     };
     assert!(attempt_at(due, u16::MAX) < now() && now() < remind_at(due));

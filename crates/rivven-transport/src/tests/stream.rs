@@ -4,7 +4,7 @@ mod network;
 mod resume;
 
 use std::{
-    io,
+    assert_matches, io,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -309,7 +309,7 @@ async fn a_deadline_ends_a_transfer_despite_progress() {
     let sent = send(&pair.one, Behaviour::Slow(1_000), &whole, MAX_CHUNK_BYTES, ctx).await;
     let error = sent.unwrap_err();
     assert_eq!((error.code(), began.elapsed()), ("transfer-deadline", ms(5_500)));
-    assert!(matches!(error, TransferError::Interrupted { held, .. } if held == 4 * MAX_CHUNK_BYTES as u64));
+    assert_matches!(error, TransferError::Interrupted { held, .. } if held == 4 * MAX_CHUNK_BYTES as u64);
 }
 
 async fn a_transfer_dropped_by_the_sender_ends_its_handler(start: Start) {

@@ -21,7 +21,7 @@ const MAX_CONNECTIONS: usize = 256;
 const MAX_REQUEST_BYTES: usize = 4 << 20;
 
 /// Time after which a connection without a request is closed.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Time limit for the rest of a request, and for sending an answer.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(30);

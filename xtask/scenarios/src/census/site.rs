@@ -21,7 +21,7 @@ use super::names::{FOUNDERS, WITNESS};
 use crate::cluster_test::hosts::{Host, Network, Uptime};
 
 /// Time limit of every step. Only a broken cluster reaches it.
-pub(super) const STEP_LIMIT: Duration = Duration::from_secs(120);
+pub(super) const STEP_LIMIT: Duration = Duration::from_mins(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 

@@ -34,7 +34,7 @@ pub(super) use self::table::Reply;
 const MIN_WAIT: Duration = Duration::from_millis(250);
 
 /// Time limit of a call. A node that answers nothing else is left much earlier.
-const CALL_TIMEOUT: Duration = Duration::from_secs(120);
+const CALL_TIMEOUT: Duration = Duration::from_mins(2);
 
 // Otherwise the call of an idle watch would time out before the node answers it.
 const _: () = assert!(CALL_TIMEOUT.as_millis() > WatchPoll::MAX_WAIT.as_millis());

@@ -152,7 +152,7 @@ impl Refoundings {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::{assert_matches, collections::BTreeSet};
 
     use rivven_kv::{KvCommand, KvResponse, KvStore};
 
@@ -396,10 +396,8 @@ mod tests {
             panic!("no lease");
         };
         assert_eq!(lease.0, REFOUNDING_GAP + 2);
-        assert!(matches!(
-            store.apply(&ctx, KvCommand::put("k", "2")),
-            KvResponse::Written { revision, .. } if revision == REFOUNDING_GAP + 2
-        ));
+        assert_matches!(store.apply(&ctx, KvCommand::put("k", "2")),
+            KvResponse::Written { revision, .. } if revision == REFOUNDING_GAP + 2);
         assert!(store.get_at("k", 1).is_err());
         let mut bytes = Vec::new();
         KvStore::encode_snapshot(&store, &mut bytes).unwrap();

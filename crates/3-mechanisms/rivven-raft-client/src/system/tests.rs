@@ -1,6 +1,6 @@
 //! Tests of the system state without a running group.
 
-use std::io;
+use std::{assert_matches, io};
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -73,10 +73,10 @@ fn a_number_is_answered_once_and_repeated_with_the_first_answer() {
             Admission::Repeated(index.into())
         );
     }
-    assert!(matches!(
+    assert_matches!(
         propose(&mut system, 20, session, 2, b"other"),
         Admission::Reused(_)
-    ));
+    );
     assert_eq!(propose(&mut system, 20, session, 0, b"c"), Admission::Passed);
     assert_eq!(
         propose(&mut system, 20, SessionId(6), 1, b"c"),
@@ -97,10 +97,10 @@ fn numbers_behind_the_window_are_refused_and_their_answers_dropped() {
         assert_eq!(propose(&mut system, 1 + seq, session, seq, b"c"), Admission::New);
     }
     assert_eq!(propose(&mut system, 999, session, 1, b"c"), Admission::Passed);
-    assert!(matches!(
+    assert_matches!(
         propose(&mut system, 999, session, 2, b"c"),
         Admission::Repeated(_)
-    ));
+    );
     assert_eq!(system.sessions.lens().1, usize::try_from(SESSION_WINDOW).unwrap());
     assert_eq!(propose(&mut system, 999, session, u64::MAX, b"c"), Admission::New);
     assert_eq!(
@@ -155,7 +155,7 @@ fn sessions_end_by_log_time_and_their_number_is_bounded() {
     let one_more = system
         .apply(20_000, SystemCommand::OpenSession { ttl_ms: TTL })
         .unwrap();
-    assert!(matches!(one_more, SystemResponse::Refused(refusal) if refusal.code == "too-many-sessions"));
+    assert_matches!(one_more, SystemResponse::Refused(refusal) if refusal.code == "too-many-sessions");
     system.tick(100);
     system.tick(100 + TTL - 1);
     propose(&mut system, 30_000, SessionId(1), 1, b"c");

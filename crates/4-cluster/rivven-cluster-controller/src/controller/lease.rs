@@ -26,7 +26,7 @@ const MAX_DOUBLED_MS: u64 = 4 * LEADER_LEASE_MS;
 const MIN_FAST: u32 = 3;
 
 /// Time after which a doubled lease ends.
-const CALM: Duration = Duration::from_secs(600);
+const CALM: Duration = Duration::from_mins(10);
 
 /// Shortest lease that survives an election: the longest election timeout and one renewal interval, which is a quarter
 /// of that timeout.

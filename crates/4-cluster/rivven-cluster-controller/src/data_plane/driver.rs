@@ -34,7 +34,7 @@ const FIRST_DELAY: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(60);
 
 /// Time without an attempt after which the delay starts anew.
-const CALM: Duration = Duration::from_secs(600);
+const CALM: Duration = Duration::from_mins(10);
 
 /// Function that is told of every duty to lead, for a simulation.
 pub(crate) type LeadObserver = Box<dyn Fn(&Lead) + Send + Sync>;

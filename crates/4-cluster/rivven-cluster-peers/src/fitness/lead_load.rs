@@ -13,7 +13,7 @@ const SETTLED: Duration = Duration::from_secs(2);
 const START: Duration = Duration::from_secs(10);
 
 /// Time for which a leader stays under a load that has starved its predecessor too.
-const MAX_STAY: Duration = Duration::from_secs(480);
+const MAX_STAY: Duration = Duration::from_mins(8);
 
 /// Observations of one term by its leader.
 ///

@@ -45,7 +45,7 @@ const MIN_PAUSE: Duration = Duration::from_millis(100);
 
 /// Shortest and longest pause of [`Backoff`].
 const MIN_BACKOFF: Duration = Duration::from_secs(30);
-const MAX_BACKOFF: Duration = Duration::from_secs(480);
+const MAX_BACKOFF: Duration = Duration::from_mins(8);
 
 methods! {
     /// Asks a node for its observations about itself. This is the older form of the request, which earlier releases

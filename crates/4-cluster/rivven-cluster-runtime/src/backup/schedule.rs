@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// Time limit for the snapshot that a backup reads.
-const SNAPSHOT_TIME: Duration = Duration::from_secs(600);
+const SNAPSHOT_TIME: Duration = Duration::from_mins(10);
 
 /// Interval at which a node checks whether a backup is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

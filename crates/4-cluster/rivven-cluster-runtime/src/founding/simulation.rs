@@ -5,6 +5,7 @@
 //! step at a time, so that a crash or another node's step can occur between any two.
 
 use std::{
+    assert_matches,
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
@@ -435,10 +436,8 @@ fn nodes_behind_one_name_found_nothing_unless_they_are_counted() {
                 host.accepted
             );
             let waits = host.process.as_ref().unwrap().waits.as_ref();
-            assert!(
-                matches!(waits, Some(Wait::NeedsOperator(problem)) if problem.message.contains("set `raft.founders`")),
-                "node {node} waits for {waits:?}"
-            );
+            assert_matches!(waits, Some(Wait::NeedsOperator(problem)) if problem.message.contains("set `raft.founders`"),
+                "node {node} waits for {waits:?}");
         }
     });
 }

@@ -10,7 +10,7 @@ mod run;
 mod store;
 mod world;
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use stateright::{Checker as _, HasDiscoveries, Model, Property};
 use tokio::time::Instant;
@@ -190,8 +190,9 @@ fn search(workers: Workers, faults: &[Fault], rules: &[Rule], planted: &'static 
 /// Checks that the rules hold, and that the group can come to rest if the faults can happen.
 fn check(workers: Workers, faults: &[Fault]) {
     let outcome = search(workers, faults, Rule::ALL, "");
-    assert!(
-        matches!(outcome, Outcome::Settles | Outcome::NoOccasion),
+    assert_matches!(
+        outcome,
+        Outcome::Settles | Outcome::NoOccasion,
         "{outcome:?} with {workers:?} and {faults:?}"
     );
 }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// Time window of the moving average of the append rate. It is long, so that a short burst does not cause a partition
 /// to be moved.
-const MEMORY: Duration = Duration::from_secs(600);
+const MEMORY: Duration = Duration::from_mins(10);
 
 /// The append rate is averaged over at least this time, even if the replica has only just arrived on this node.
 const MIN_TIME_MS: u64 = 30_000;

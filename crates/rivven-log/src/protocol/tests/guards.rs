@@ -1,5 +1,7 @@
 //! Checks by which a single replica keeps its records from being replaced, committed or removed wrongly.
 
+use std::assert_matches;
+
 use rivven_cluster::{LeaderEpoch, Position};
 
 use super::{epochs_of, replica};
@@ -35,7 +37,7 @@ fn a_full_follower_learns_the_watermark_of_the_records_that_it_has() {
 fn a_follower_commits_nothing_for_a_piece_that_does_not_match() {
     let (mut follower, _) = replica(&[1, 2]);
     let answer = follower.copy(piece(&[1, 3, 3], 2)).unwrap();
-    assert!(matches!(answer, Answer::Mismatch(_)), "{answer:?}");
+    assert_matches!(answer, Answer::Mismatch(_));
     assert_eq!(follower.summary().watermark, 0);
 }
 

@@ -331,6 +331,8 @@ fn decode(salt: u64, bytes: &[u8], at: usize) -> Option<Decoded> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::{batch::Header, conformance::operation::batch};
 
@@ -340,11 +342,11 @@ mod tests {
         let mut bytes = name.encode(0, &[Entry::reset((TopicId(7), 3))]);
         bytes.resize(100, 0);
         let scan = Scan::of(name.salt, &bytes);
-        assert!(matches!(scan.ending(), Ending::Clean));
+        assert_matches!(scan.ending(), Ending::Clean);
         assert_eq!(scan.end, PREFIX_BYTES);
         bytes.push(1);
         let ending = Scan::of(name.salt, &bytes).ending();
-        assert!(matches!(ending, Ending::TornWrite { at: PREFIX_BYTES }));
+        assert_matches!(ending, Ending::TornWrite { at: PREFIX_BYTES });
     }
 
     /// A batch, a reset, and in a second commit a batch with a key.

@@ -85,6 +85,8 @@ impl From<ConsumeError> for Failure {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -93,9 +95,7 @@ mod tests {
         let [earliest, latest, time] =
             [StartAt::Earliest, StartAt::Latest, StartAt::TimeMs(7)].map(Place::At);
         assert_eq!(places, [earliest, latest, Place::Offset(7), Place::Last(7), time]);
-        assert!(
-            matches!(Place::parse("1h"), Ok(Place::At(StartAt::TimeMs(ms))) if ms <= unix_ms() - 3_600_000)
-        );
+        assert_matches!(Place::parse("1h"), Ok(Place::At(StartAt::TimeMs(ms))) if ms <= unix_ms() - 3_600_000);
         for wrong in ["", "-", "@", "first", "1.5h", "-1h", "2026-13-01", "@1767225600"] {
             assert!(Place::parse(wrong).is_err(), "{wrong}");
         }

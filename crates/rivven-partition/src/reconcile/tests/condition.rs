@@ -3,6 +3,8 @@
 mod majorities;
 mod model;
 
+use std::assert_matches;
+
 use super::*;
 use rivven_settings::InSyncRule;
 
@@ -343,13 +345,13 @@ fn a_failed_replica_is_neither_in_sync_nor_eligible_until_it_is_repaired_and_rep
     assert_eq!(world.shape(), (Some(2), vec![2, 3]));
     assert!(world.partition().is_cleared() && world.partition().eligible().eq([]));
     let refused = world.report(&[1, 2, 3]).unwrap_err();
-    assert!(matches!(
+    assert_matches!(
         refused,
         PartitionError::IllegalChange {
             rule: Rule::NotFailed,
             ..
         }
-    ));
+    );
     // `rivven-node topic elect` of release 0.1.4 recognises the rule by this text.
     let rule = "a failed replica must be repaired before it leads or becomes in sync";
     assert_eq!(Rule::NotFailed.to_string(), rule);

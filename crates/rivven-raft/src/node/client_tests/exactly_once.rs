@@ -1,5 +1,7 @@
 //! Tests of proposals in a session of their own.
 
+use std::assert_matches;
+
 use rivven_raft_client::system::SystemResponse;
 use rivven_transport_rpc::LinkProfile;
 
@@ -62,10 +64,7 @@ async fn a_command_is_applied_once_whichever_message_is_lost() {
         }
         let put = client.propose_exactly_once(KvCommand::put("k", "v"), WITHIN);
         let written = put.await.unwrap();
-        assert!(
-            matches!(written, KvResponse::Written { revision: 1, .. }),
-            "{written:?}"
-        );
+        assert_matches!(written, KvResponse::Written { revision: 1, .. });
         assert_eq!(version(&nodes[0]).await, 1, "level {level}");
         if level == 9 {
             assert_eq!(nodes[0].session_count(), 1, "the first message may still arrive");
@@ -96,7 +95,7 @@ async fn an_old_log_time_opens_no_named_session_and_costs_no_write() {
     let network = MemoryNetwork::new();
     let (nodes, client) = group_at(&network, 9).await;
     // Log time passes only while something can expire.
-    let _session = nodes[0].open_session(Duration::from_secs(600)).await.unwrap();
+    let _session = nodes[0].open_session(Duration::from_mins(10)).await.unwrap();
     sleep(Duration::from_secs(25)).await;
     let submitter = Submitter::of_client(&client, WITHIN);
     let late = SystemCommand::OpenNamedSession {
@@ -131,9 +130,6 @@ async fn a_named_session_is_refused_below_its_level_and_with_an_id_of_the_log() 
             seen_ms: 0,
         };
         let opened = submitter.proposer().submit_system(&open, WITHIN).await;
-        assert!(
-            matches!(&opened, Err(ProposeError::Refused(refusal)) if refusal.code == code),
-            "{opened:?}"
-        );
+        assert_matches!(&opened, Err(ProposeError::Refused(refusal)) if refusal.code == code);
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of clients and watches beside nodes that answer, but cannot serve.
 
 use std::{
+    assert_matches,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -64,7 +65,7 @@ async fn a_client_that_is_cut_from_the_leader_is_served_by_followers_until_the_c
     watch.next().await.unwrap();
     client.propose(KvCommand::put("k", "v")).await.unwrap();
     assert_eq!(version(&client, Consistency::Linearizable).await, 1);
-    assert!(matches!(watch.next().await, Ok(KvUpdate::Changes { .. })));
+    assert_matches!(watch.next().await, Ok(KvUpdate::Changes { .. }));
     assert!(began.elapsed() < secs(1), "{:?}", began.elapsed());
     assert_eq!(client.leader(), Some(leader));
 
@@ -104,7 +105,7 @@ async fn a_watch_leaves_a_silent_leader_together_with_the_writes_of_its_client()
         Instant::now()
     };
     let watching = async {
-        assert!(matches!(watch.next().await, Ok(KvUpdate::Changes { .. })));
+        assert_matches!(watch.next().await, Ok(KvUpdate::Changes { .. }));
         Instant::now()
     };
     let (written, seen) = tokio::join!(writing, watching);
@@ -226,12 +227,10 @@ async fn a_watch_on_a_node_that_is_cut_off_says_so_and_resumes() {
         }
     };
     let reason = format!("node {cut_off} has no quorum");
-    assert!(
-        matches!(&error, KvWatchError::Lost { cause } if cause.contains(&reason)),
-        "{error}"
-    );
+    assert_matches!(&error, KvWatchError::Lost { cause } if cause.contains(&reason),
+        "{error}");
     network.heal();
-    assert!(matches!(watch.next().await, Ok(KvUpdate::Changes { .. })));
+    assert_matches!(watch.next().await, Ok(KvUpdate::Changes { .. }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -371,10 +370,7 @@ async fn a_slow_leader_is_asked_a_few_times_and_no_other_member_however_many_req
         };
         join_all((0..callers).map(caller)).await;
         let asked = questions.each_ref().map(|count| count.load(Ordering::Relaxed));
-        assert!(
-            matches!(asked, [1..=8, 0, 0]),
-            "{delay_ms} ms, {callers}: {asked:?}"
-        );
+        assert_matches!(asked, [1..=8, 0, 0], "{delay_ms} ms, {callers}: {asked:?}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Tests of a client's watches.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use bytes::Bytes;
 use rivven_raft_client::{Client, KvClientWatch};
@@ -244,7 +244,7 @@ async fn a_watch_that_cannot_go_on_says_why() {
     let _nodes = group(&network).await;
     let mut refused = client(&network, Role::Observer).watch_kv(KeyRange::all(), WatchFrom::Revision(1));
     let error = refused.next().await.unwrap_err();
-    assert!(matches!(error, KvWatchError::Lost { .. }), "{error}");
+    assert_matches!(error, KvWatchError::Lost { .. }, "{error}");
     let transport = network
         .join_as(identity(101), Role::Client, Router::new())
         .unwrap();
@@ -265,7 +265,7 @@ async fn a_watch_that_cannot_go_on_says_why() {
     assert_eq!(changed(&mut watch).await, [seen("k", "2")]);
     network.partition(&[101], &[1, 2, 3]);
     let error = watch.next().await.unwrap_err();
-    assert!(matches!(error, KvWatchError::Lost { .. }), "{error}");
+    assert_matches!(error, KvWatchError::Lost { .. }, "{error}");
     network.heal();
     put(&client, "k", "3").await;
     assert_eq!(changed(&mut watch).await, [seen("k", "3")]);

@@ -1,6 +1,6 @@
 //! Tests that the cost of watches and listings follows their own keys.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
@@ -161,10 +161,7 @@ async fn a_snapshot_in_pages_outlasts_the_history() {
     }
     client.propose(KvCommand::delete("w/2400")).await.unwrap();
     let last = watch.next().await;
-    assert!(
-        matches!(&last, Ok(KvUpdate::Snapshot { entries, last: true, .. }) if entries.len() == 500),
-        "{last:?}"
-    );
+    assert_matches!(&last, Ok(KvUpdate::Snapshot { entries, last: true, .. }) if entries.len() == 500);
     assert_eq!(only_key(watch.next().await), "w/2400");
 }
 

@@ -1,6 +1,6 @@
 //! Tests of finalising feature levels, and of nodes that lack one.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{assert_matches, collections::BTreeMap, time::Duration};
 
 use rivven_raft_client::{Client, session::Submitter};
 use rivven_raft_client::{
@@ -156,7 +156,7 @@ async fn a_node_that_lacks_a_finalised_level_is_not_let_in() {
         }
         let joins = joins.start().await.unwrap();
         let refused = joins.wait_joined(WAIT).await.unwrap_err();
-        assert!(matches!(refused, MemberError::Refused(_)), "{refused}");
+        assert_matches!(refused, MemberError::Refused(_), "{refused}");
         assert_eq!(refused.code(), "release-too-old");
         assert!(
             refused.to_string().contains("level 2 of feature `adds`"),

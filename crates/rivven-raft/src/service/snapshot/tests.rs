@@ -1,6 +1,6 @@
 //! Tests of receiving snapshots from a peer that the test controls.
 
-use std::sync::Mutex as StdMutex;
+use std::{assert_matches, sync::Mutex as StdMutex};
 
 use rivven_raft_client::{ApplyCtx, Consistency, StateMachine as _, system::System};
 use rivven_transport_rpc::{MAX_CHUNK_BYTES, TransferCtx, TransferError, Transport};
@@ -95,7 +95,7 @@ async fn an_interrupted_snapshot_goes_on_where_it_was() {
     }
     assert!(held > 0);
     let (sent, first) = send(&peer, &offer, &bytes, bytes.len()).await;
-    assert!(matches!(sent.unwrap(), WireSnapshotReceipt::Installed(_)));
+    assert_matches!(sent.unwrap(), WireSnapshotReceipt::Installed(_));
     assert!(first.unwrap() >= held);
     assert_eq!(keys(&node).await, (2, Some(1_000)));
 }
@@ -116,7 +116,7 @@ async fn a_snapshot_with_other_bytes_is_not_installed_and_can_be_sent_again() {
     assert_eq!(sent.unwrap_err().code(), "snapshot-not-received");
     assert_eq!(keys(&node).await.0, 0);
     let (sent, first) = send(&peer, &offer, &bytes, bytes.len()).await;
-    assert!(matches!(sent.unwrap(), WireSnapshotReceipt::Installed(_)));
+    assert_matches!(sent.unwrap(), WireSnapshotReceipt::Installed(_));
     assert_eq!((first, keys(&node).await.0), (Some(0), 1));
 }
 
@@ -168,6 +168,6 @@ async fn the_latest_attempt_counts() {
     };
     let (first, second) = tokio::join!(hanging, later);
     assert_eq!(first.unwrap_err().code(), "snapshot-not-received");
-    assert!(matches!(second.unwrap(), WireSnapshotReceipt::Installed(_)));
+    assert_matches!(second.unwrap(), WireSnapshotReceipt::Installed(_));
     assert_eq!(keys(&node).await.0, 1);
 }

@@ -243,6 +243,8 @@ impl Drop for Subscription {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use bytes::Bytes;
     use proptest::{collection::vec, prelude::*};
     use rivven_kv::{KvCommand, KvOp, KvTxn};
@@ -275,7 +277,7 @@ mod tests {
         let events = Vec::new();
         let next = 23;
         assert_eq!(quiet.take(21), Taken::Changes { events, next });
-        assert!(matches!(busy.take(21), Taken::Changes { events, next: 23 } if events.len() == 1));
+        assert_matches!(busy.take(21), Taken::Changes { events, next: 23 } if events.len() == 1);
     }
 
     #[test]

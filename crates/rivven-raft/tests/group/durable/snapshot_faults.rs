@@ -1,6 +1,7 @@
 //! State machine whose snapshots can be unreadable, or slow to write or read.
 
 use std::{
+    assert_matches,
     io::{self, Read, Write},
     sync::{
         Arc, Condvar, Mutex,
@@ -220,7 +221,7 @@ async fn the_directory_stays_locked_for_as_long_as_a_snapshot_is_being_written()
     drop(node);
     tokio::time::sleep(Duration::from_millis(50)).await;
     let again = || NodeDir::open(root.path().join("1"), CLUSTER, 1, [1; 16]);
-    assert!(matches!(again(), Err(NodeDirError::Locked { .. })));
+    assert_matches!(again(), Err(NodeDirError::Locked { .. }));
     drop(blocked);
     until("the directory is free", async || again().is_ok()).await;
 }

@@ -1,6 +1,6 @@
 //! Membership changes whose leader is killed.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use rivven_raft::{
     membership::{JoinAs, MemberChange, MemberOptions, MemberStanding, MembershipEvent, MembershipEventKind},
@@ -51,10 +51,7 @@ async fn leader_dies_after(step: &MembershipEventKind, victim_leads: bool) {
         "{view:?}"
     );
     let six = view.member(6).unwrap().standing;
-    assert!(
-        matches!(six, MemberStanding::Voter | MemberStanding::Leader),
-        "{view:?}"
-    );
+    assert_matches!(six, MemberStanding::Voter | MemberStanding::Leader);
     let order = [
         MembershipEventKind::Leaves(None),
         MembershipEventKind::Demoted,

@@ -187,7 +187,7 @@ impl Group {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        let found = tokio::time::timeout(Duration::from_secs(180), found).await;
+        let found = tokio::time::timeout(Duration::from_mins(3), found).await;
         assert!(found.is_ok(), "not in three minutes: {what}; last seen {last:#?}");
         found.unwrap()
     }

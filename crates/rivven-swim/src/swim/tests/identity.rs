@@ -1,5 +1,7 @@
 //! Tests of conflicts between data directories and between starts that use one node id.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -80,10 +82,7 @@ fn a_second_node_of_this_id_and_a_later_start_are_reported() {
     swim.handle_datagram(Time::ZERO, addr(8), twin, &payload(&[]));
     tell_updates(&mut swim, &[(ME, incarnation(4, 0), Alive)]);
     let events = events(&mut swim);
-    assert!(
-        matches!(events[0], Event::Member(MemberEvent::Conflict { node: ME, .. })),
-        "{events:?}"
-    );
+    assert_matches!(events[0], Event::Member(MemberEvent::Conflict { node: ME, .. }));
     assert_eq!(
         events[1..],
         [Event::Member(MemberEvent::Superseded { known: BootEpoch(4) })]

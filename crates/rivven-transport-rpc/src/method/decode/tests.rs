@@ -1,6 +1,6 @@
 //! The limited decoder reads what postcard reads, and refuses every way to nest.
 
-use std::collections::BTreeMap;
+use std::{assert_matches, collections::BTreeMap};
 
 use proptest::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -75,10 +75,10 @@ fn large_levels_are_refused_before_the_count_is_reached() {
 fn a_list_of_empty_elements_cannot_claim_any_length() {
     let claimed = |length: u64| postcard::to_vec(&length).unwrap();
     assert_eq!(exact::<Vec<()>>(&claimed(1_000)).unwrap().len(), 1_000);
-    assert!(matches!(
+    assert_matches!(
         exact::<Vec<()>>(&claimed(1 << 60)),
         Err(DecodeError::Malformed(_))
-    ));
+    );
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Golden vectors of call frames, and decoder tests with streams split at every position.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -120,14 +122,14 @@ fn a_forbidden_trace_context_is_ignored() {
     decoder.push([&bytes[..], &bytes[..]].concat().into());
     for _ in 0..2 {
         let decoded = decoder.next().unwrap().unwrap();
-        assert!(matches!(
+        assert_matches!(
             decoded,
             Part::Head(Head {
                 kind: Kind::Request { trace: None, .. },
                 len: 0,
                 ..
             })
-        ));
+        );
         decoder.skip();
     }
 }
@@ -137,7 +139,7 @@ fn a_complete_body_shares_the_received_chunk_and_a_split_one_is_joined() {
     let bytes = Bytes::from(encoded(head(Kind::Response, 3), b"abc"));
     let mut decoder = Decoder::new(LIMIT);
     decoder.push(bytes.clone());
-    assert!(matches!(decoder.next(), Ok(Some(Part::Head(_)))));
+    assert_matches!(decoder.next(), Ok(Some(Part::Head(_))));
     let Ok(Some(Part::Body(_, body))) = decoder.next() else {
         panic!("no body");
     };

@@ -1,5 +1,7 @@
 //! Tests of more handshakes at once than a node admits.
 
+use std::assert_matches;
+
 use futures_util::future::join_all;
 use rivven_transport_rpc::internal::TransportParts as _;
 use tokio::time::timeout;
@@ -125,7 +127,7 @@ async fn a_client_of_a_crowd_waits_for_a_busy_node_but_not_for_a_dead_one() {
     let (of_dead, _) = client_of_a_crowd(&many, dead.local_addr().unwrap());
     let calls = join_all([&of_busy, &of_dead].map(|client| echo(client, 1, ctx(60_000))));
     timeout(3 * limits::DIAL_TIMEOUT, calls).await.unwrap_err();
-    assert!(matches!(of_dead.status(1), PeerStatus::Down));
+    assert_matches!(of_dead.status(1), PeerStatus::Down);
     assert!(!matches!(of_busy.status(1), PeerStatus::Down));
 }
 

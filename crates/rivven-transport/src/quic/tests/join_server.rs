@@ -1,5 +1,7 @@
 //! Tests of the join server with real endpoints.
 
+use std::assert_matches;
+
 use bytes::BufMut;
 use futures_util::FutureExt;
 use quinn::{Connection, ConnectionError};
@@ -129,7 +131,7 @@ async fn a_joining_node_has_id_0_and_learns_that_its_handler_panicked() {
     let one = open(&ca);
     assert_eq!(call(&one, &ca, false).await.unwrap(), [0]);
     let error = call(&one, &ca, true).await.unwrap_err();
-    assert!(matches!(error, JoinCallError::Interrupted(_)), "{error:?}");
+    assert_matches!(error, JoinCallError::Interrupted(_));
     assert_eq!(call(&one, &ca, false).await.unwrap(), [0]);
 }
 
@@ -155,11 +157,8 @@ async fn join_calls_try_every_address_of_a_name_and_do_not_wait_for_a_blocked_re
     assert!(began.elapsed() < CALL_TIMEOUT * 2, "{:?}", began.elapsed());
     assert_eq!(answered.unwrap(), [0]);
     let error = untrusted_and_absent.unwrap_err();
-    assert!(matches!(error, JoinCallError::Unreachable(_)), "{error:?}");
-    assert!(
-        matches!(untrusted, Err(JoinCallError::Untrusted(_))),
-        "{untrusted:?}"
-    );
+    assert_matches!(error, JoinCallError::Unreachable(_));
+    assert_matches!(untrusted, Err(JoinCallError::Untrusted(_)));
     let error = unresolved.unwrap_err();
     assert!(format!("{error:?}").contains("resolver"), "{error:?}");
 }

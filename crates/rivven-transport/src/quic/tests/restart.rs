@@ -1,5 +1,7 @@
 //! Tests of peers that stop, crash and restart.
 
+use std::assert_matches;
+
 use rivven_transport_rpc::internal::{IDLE_TIMEOUT, MAX_IN_FLIGHT};
 use tokio::time::timeout;
 
@@ -355,7 +357,7 @@ async fn a_later_start_supersedes_and_an_earlier_one_is_refused() {
         error.to_string().contains("boot epoch went back from 6 to 5"),
         "{error}"
     );
-    assert!(matches!(error, CallError::Superseded { .. }), "{error}");
+    assert_matches!(error, CallError::Superseded { .. }, "{error}");
 }
 
 #[tokio::test]

@@ -30,7 +30,7 @@ use self::setup::{FULL, QUICK, RECORD_BYTES, Setup};
 use super::report::{CommonArgs, Report};
 
 /// Time limit of each row.
-const ROW_LIMIT: Duration = Duration::from_secs(1_200);
+const ROW_LIMIT: Duration = Duration::from_mins(20);
 
 /// Selection of the measurements, and output.
 #[derive(Clone, Debug, clap::Args)]

@@ -6,7 +6,7 @@ use anyhow::Result;
 use tokio::time::{Instant, sleep};
 
 /// Time limit of each step.
-pub(super) const STEP_LIMIT: Duration = Duration::from_secs(300);
+pub(super) const STEP_LIMIT: Duration = Duration::from_mins(5);
 
 /// Repeats `attempt` until it succeeds. After [`STEP_LIMIT`] it returns the last error.
 pub(super) async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {

@@ -41,7 +41,7 @@ use super::{
 pub(super) use self::events::run_clients;
 
 /// Time limit for one size of a row on one system, beyond the time in which nothing happens.
-const TRIAL_LIMIT: Duration = Duration::from_secs(420);
+const TRIAL_LIMIT: Duration = Duration::from_mins(7);
 
 /// Number of clients, each with a connection, that send requests at a fixed rate.
 const PACED_CLIENTS: u32 = 64;

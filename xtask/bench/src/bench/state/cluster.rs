@@ -11,7 +11,7 @@ use rivven_node::harness::{Harness, HarnessOptions};
 use xtask_scenarios::cluster_test::state_releases::Release;
 
 /// Time limit of a start, a refill or a command.
-pub(super) const LIMIT: Duration = Duration::from_secs(600);
+pub(super) const LIMIT: Duration = Duration::from_mins(10);
 
 /// Starts `count` nodes with the default timeouts, and a client in this process.
 pub(super) async fn start(count: u64) -> Result<(Harness, Client)> {

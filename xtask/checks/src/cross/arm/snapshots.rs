@@ -13,7 +13,7 @@ use rivven_types::internal::SplitMix64;
 use tokio::time::{Instant, sleep};
 
 /// Time limit of a step. Unoptimised code is slow in an emulator.
-const LIMIT: Duration = Duration::from_secs(180);
+const LIMIT: Duration = Duration::from_mins(3);
 
 /// Pause between attempts. Faster polling would use up an emulated node.
 const PAUSE: Duration = Duration::from_millis(500);

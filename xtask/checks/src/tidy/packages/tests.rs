@@ -1,5 +1,7 @@
 //! Each rule fails on a small checkout with the member `a`, the package `b` outside the workspace, and a tool.
 
+use std::assert_matches;
+
 use tempfile::TempDir;
 
 use super::*;
@@ -117,10 +119,8 @@ fn each_rule_can_fail() {
         ("docs/page.md", "Heading", "Other", "no such heading"),
     ] {
         let found = after_edit(path, from, to);
-        assert!(
-            matches!(&found[..], [text] if text.contains(expected)),
-            "{expected}: {found:?}"
-        );
+        assert_matches!(&found[..], [text] if text.contains(expected),
+            "{expected}: {found:?}");
     }
 }
 

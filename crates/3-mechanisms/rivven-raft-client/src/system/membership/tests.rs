@@ -14,7 +14,7 @@ use super::*;
 
 pub(super) const POLICY: Policy = Policy {
     voter_target: 5,
-    replace_after: Duration::from_secs(600),
+    replace_after: Duration::from_mins(10),
     silence: Duration::from_secs(2),
     caught_up_lag: 100,
     bound: true,

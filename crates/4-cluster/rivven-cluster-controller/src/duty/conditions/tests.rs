@@ -1,5 +1,7 @@
 //! Failures and repairs against a map that lags, and below the feature level.
 
+use std::assert_matches;
+
 use rivven_partition::{PartitionState, TopicId};
 
 use super::*;
@@ -70,10 +72,7 @@ fn a_replica_is_suspended_from_level_10_on_until_its_data_is_in_doubt() {
     let mut conditions = Conditions::default();
     conditions.fail(KEY, FailureCause::Suspended, "");
     let commands = reconcile(&mut conditions, &state, true);
-    assert!(
-        matches!(commands[..], [ReplicaCommand::Fail { .. }]),
-        "{commands:?}"
-    );
+    assert_matches!(commands[..], [ReplicaCommand::Fail { .. }]);
     let level_10 = rivven_partition::PartitionCommand::RequireMajorities;
     state.apply(state.generation() + 1, level_10).unwrap();
     // The replica is then the last one with all data.

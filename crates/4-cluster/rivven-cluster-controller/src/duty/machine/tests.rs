@@ -2,6 +2,8 @@
 
 mod model;
 
+use std::assert_matches;
+
 use rivven_partition::{
     InSyncReport, Liveness, NORMAL_WEIGHT, NodeAddrs, NodeStatus, PartitionCommand, PartitionState, Policy,
     Reconciler, Registration, TopicSpec, place,
@@ -215,10 +217,8 @@ fn a_leader_without_a_successor_continues_and_a_restarted_one_starts_without_wai
     let mut after = machine(&state, first);
     let epoch = LeaderEpoch(2);
     let said = steps(&mut after, &state, now);
-    assert!(
-        matches!(&said[..], [Step::Follow { epoch: of, .. }] if *of == epoch),
-        "{said:?}: the earlier start leads"
-    );
+    assert_matches!(&said[..], [Step::Follow { epoch: of, .. }] if *of == epoch,
+        "{said:?}: the earlier start leads");
     settle(&mut state, &members, POLICY.release_ms);
     assert_eq!(steps(&mut after, &state, now), [lead(3)]);
 }

@@ -1,6 +1,6 @@
 //! Next steps of a node without a founding.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use rivven_cluster_config::settings::Rule;
 use rivven_transport::PeerIdentity;
@@ -182,10 +182,7 @@ fn a_node_founds_when_all_agree_and_joins_whatever_exists() {
         &[(3, Rule::Peers, both)],
         Duration::ZERO,
     );
-    assert!(
-        matches!(&founds, Step::Found(others) if others[&3].addr.to_string() == "c:1"),
-        "{founds:?}"
-    );
+    assert_matches!(&founds, Step::Found(others) if others[&3].addr.to_string() == "c:1");
     // Node 2 lost its disk, or is no founder: it joins, whatever its settings.
     let exists = founding(7, &[(1, 1), (2, 8), (3, 3)]);
     for rule in [Rule::Peers, Rule::Count(3), Rule::Count(1)] {

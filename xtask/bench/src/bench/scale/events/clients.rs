@@ -30,7 +30,7 @@ const SHARE: u32 = 10;
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Time within which all clients must recover from an event.
-const RECOVERY_LIMIT: Duration = Duration::from_secs(120);
+const RECOVERY_LIMIT: Duration = Duration::from_mins(2);
 
 /// Nice value of a process with low priority.
 const LOW_PRIORITY: i32 = 19;

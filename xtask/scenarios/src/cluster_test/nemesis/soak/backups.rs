@@ -24,7 +24,7 @@ const NODES: [NodeId; 2] = [1, 2];
 const KEEP: u32 = 3;
 
 /// Time within which a backup succeeds in a healthy cluster. A failed one is repeated after a minute.
-const BACKUP_LIMIT: Duration = Duration::from_secs(180);
+const BACKUP_LIMIT: Duration = Duration::from_mins(3);
 
 /// Pause between two looks at the backups.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -1,6 +1,6 @@
 //! Tests of the connections that a client of a crowd keeps.
 
-use std::collections::BTreeSet;
+use std::{assert_matches, collections::BTreeSet};
 
 use super::{
     super::{
@@ -131,7 +131,7 @@ fn a_client_that_loses_its_leader_goes_through_the_spare_and_moves_to_the_next_l
         client.routes.relay_answered(2, Ok(3), client.now);
         assert_eq!(client.routes.route(), Some(Route { node: 2, leader: 3 }));
         let (dials, _) = client.idle(ms(60_000), 3, &[2, 3]);
-        assert!(matches!(dials[..], [(_, 3)]), "{dials:?}");
+        assert_matches!(dials[..], [(_, 3)]);
         assert_eq!(client.routes.route(), Some(Route::to(3)));
     }
 }
@@ -141,7 +141,7 @@ fn an_idle_client_moves_too() {
     let mut client = Client::with_spare(7);
     client.connected.remove(&1);
     let (dials, _) = client.idle(ms(10_000), 2, &[2, 3]);
-    assert!(matches!(dials[..], [(_, 3)]), "{dials:?}");
+    assert_matches!(dials[..], [(_, 3)]);
     assert_eq!(client.routes.route(), Some(Route::to(2)));
 }
 

@@ -1,5 +1,7 @@
 //! Tests of the membership rules, one case per rule.
 
+use std::assert_matches;
+
 use super::*;
 
 fn steps(view: View) -> Vec<MemberStep> {
@@ -238,19 +240,14 @@ fn a_lost_disk_is_shut_out_and_its_successor_starts_as_a_learner() {
     };
     let differs = view.next(&POLICY);
     assert_eq!(differs.step, None);
-    assert!(matches!(
-        differs.holds[..],
-        [StepBlocker::Differs { node: 3, .. }]
-    ));
+    assert_matches!(differs.holds[..], [StepBlocker::Differs { node: 3, .. }]);
     assert_eq!(
         view.records.clone().apply(join(3, 1, "", MemberRole::Auto)),
         Ok(())
     );
     let view = view.joined(3, "", MemberRole::Auto);
     let refused = view.records.clone().apply(join(3, 1, "", MemberRole::Auto));
-    assert!(
-        matches!(refused, Err(refusal) if refusal.code == "instance-differs" && refusal.message.contains("member replace 3"))
-    );
+    assert_matches!(refused, Err(refusal) if refusal.code == "instance-differs" && refusal.message.contains("member replace 3"));
 
     let (plan, command) = view.plan(&POLICY, Some(replace), None).unwrap();
     assert_eq!(
@@ -263,7 +260,7 @@ fn a_lost_disk_is_shut_out_and_its_successor_starts_as_a_learner() {
     assert_eq!(plan.holds, [StepBlocker::Awaited { node: 3 }]);
     let (_, view) = settle(view.told(command.unwrap()));
     let back = view.records.clone().apply(join(3, 0, "", MemberRole::Auto));
-    assert!(matches!(back, Err(refusal) if refusal.code == "instance-fenced"));
+    assert_matches!(back, Err(refusal) if refusal.code == "instance-fenced");
     let (steps, view) = settle(view.told(join(3, 1, "", MemberRole::Auto)));
     assert_eq!(
         steps,
@@ -292,7 +289,7 @@ fn a_removed_id_stays_out_until_it_is_let_in_with_another_disk() {
     );
     assert_eq!(view.records.removed(), set(&[4]));
     let refused = view.records.clone().apply(join(4, 1, "", MemberRole::Auto));
-    assert!(matches!(refused, Err(refusal) if refusal.code == "member-removed"));
+    assert_matches!(refused, Err(refusal) if refusal.code == "member-removed");
     let (plan, command) = view
         .plan(&POLICY, Some(MemberChange::Add { node: 4, role: None }), None)
         .unwrap();
@@ -302,7 +299,7 @@ fn a_removed_id_stays_out_until_it_is_let_in_with_another_disk() {
     );
     let view = view.told(command.unwrap());
     let old_disk = view.records.clone().apply(join(4, 0, "", MemberRole::Auto));
-    assert!(matches!(old_disk, Err(refusal) if refusal.code == "instance-fenced"));
+    assert_matches!(old_disk, Err(refusal) if refusal.code == "instance-fenced");
     assert_eq!(
         view.records.clone().apply(join(4, 1, "", MemberRole::Auto)),
         Ok(())
@@ -324,10 +321,7 @@ fn a_change_that_a_leader_left_half_done_is_ended_before_anything_else() {
     assert_eq!(after.voters().len(), 5);
     let mut view = group(&[1, 2, 3], &[]).with(4, Life::Silent);
     view.configs = vec![set(&[1, 2]), set(&[1, 4])];
-    assert!(matches!(
-        view.next(&POLICY).holds[..],
-        [StepBlocker::NoQuorum { .. }]
-    ));
+    assert_matches!(view.next(&POLICY).holds[..], [StepBlocker::NoQuorum { .. }]);
 }
 
 #[test]
