@@ -16,7 +16,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use rivven_metrics::{Counter, Histogram, counter, histogram};
+use metrics::{Counter, Histogram, counter, histogram};
 use rivven_types::{NodeId, internal::lock};
 use tokio::time::Instant;
 

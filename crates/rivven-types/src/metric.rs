@@ -6,7 +6,7 @@
 /// tables of `docs/operating/metrics.md` have the same content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metric {
-    /// Name with its unit, such as `raft_write_seconds`.
+    /// Name with its unit, such as `rivven_raft_write_seconds`.
     pub name: &'static str,
     /// Kind of its values.
     pub kind: MetricKind,
@@ -14,6 +14,18 @@ pub struct Metric {
     pub labels: &'static [&'static str],
     /// Description, a sentence.
     pub help: &'static str,
+}
+
+#[cfg(feature = "metrics")]
+impl Metric {
+    /// Gives the description to the recorder that is installed now.
+    pub fn describe(&self) {
+        match self.kind {
+            MetricKind::Counter => metrics::describe_counter!(self.name, self.help),
+            MetricKind::Gauge => metrics::describe_gauge!(self.name, self.help),
+            MetricKind::Histogram => metrics::describe_histogram!(self.name, self.help),
+        }
+    }
 }
 
 /// Kind of a metric.

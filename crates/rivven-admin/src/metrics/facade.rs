@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+use metrics::{describe, gauge};
 use rivven_cluster::WeakCluster;
-use rivven_metrics::{describe, gauge};
 use rivven_types::MetricKind;
 use std::borrow::Cow;
 
@@ -49,9 +49,9 @@ fn report(node: &WeakCluster, problems: &mut BTreeSet<Cow<'static, str>>) -> boo
         describe(metric);
         let labels = label.as_slice();
         if metric.kind == MetricKind::Counter {
-            rivven_metrics::Counter::register(module_path!(), name, labels).absolute(value);
+            metrics::Counter::register(module_path!(), name, labels).absolute(value);
         } else {
-            rivven_metrics::Gauge::register(module_path!(), name, labels).set(value as f64);
+            metrics::Gauge::register(module_path!(), name, labels).set(value as f64);
         }
     }
     // The facade cannot remove a series.

@@ -6,8 +6,8 @@ use std::{
     time::Duration,
 };
 
+use metrics::{counter, describe};
 use rivven_cluster::transport::{FairLimit, FairPermit, FairShare};
-use rivven_metrics::{counter, describe};
 use tokio::time::Instant;
 
 use super::open_files::FileBudget;

@@ -107,14 +107,14 @@ pub(super) async fn run(service: Arc<Service>, partitions: PartitionManager) {
             false => Lags::default(),
         };
         took = began.elapsed();
-        rivven_metrics::gauge!(IDLE).set(if is_coordinator {
+        metrics::gauge!(IDLE).set(if is_coordinator {
             rows.idle_groups() as f64
         } else {
             0.0
         });
         let (mut named, sum) = rows.finish();
         named.retain(|row| row.lag.is_some() || (is_coordinator && row.members > 0));
-        rivven_metrics::gauge!(SUMMED_LAG).set(sum.as_ref().map_or(0, |sum| sum.lag) as f64);
+        metrics::gauge!(SUMMED_LAG).set(sum.as_ref().map_or(0, |sum| sum.lag) as f64);
         with_series = set_series(&named, with_series);
         let stalled = waiting.update(Instant::now(), behind).and_then(|(group, topic, partition)| {
             let topic = partitions.assignments().topic_of(*topic)?.name.to_string();
@@ -147,12 +147,12 @@ fn set_series(rows: &[Row], mut before: BTreeSet<String>) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for row in rows {
         let Some(lag) = row.lag else { continue };
-        rivven_metrics::gauge!(LAG, "group" => row.name.clone()).set(lag as f64);
+        metrics::gauge!(LAG, "group" => row.name.clone()).set(lag as f64);
         before.remove(&row.name);
         names.insert(row.name.clone());
     }
     for name in before {
-        rivven_metrics::gauge!(LAG, "group" => name).set(0);
+        metrics::gauge!(LAG, "group" => name).set(0);
     }
     names
 }

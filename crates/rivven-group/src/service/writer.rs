@@ -117,7 +117,7 @@ impl Drop for Serving<'_> {
             state.waiting.clear();
             *lock(&self.0.timers) = Some(state.core.timers(Instant::now(), active.run.token()));
         }
-        rivven_metrics::gauge!(MEMBERS).set(0);
+        metrics::gauge!(MEMBERS).set(0);
     }
 }
 
@@ -168,9 +168,9 @@ async fn write_changes(
             }
             for (group, member) in state.core.handle_timeout(now) {
                 tracing::info!(group, member, "the session of a member has ended");
-                rivven_metrics::counter!(EXPIRED).increment(1);
+                metrics::counter!(EXPIRED).increment(1);
             }
-            rivven_metrics::gauge!(MEMBERS).set(u32::try_from(state.core.members()).unwrap_or(u32::MAX));
+            metrics::gauge!(MEMBERS).set(u32::try_from(state.core.members()).unwrap_or(u32::MAX));
             let write = state.core.poll_write(now, &|name| topic_in(&map, name));
             (write, state.core.poll_timeout())
         };

@@ -245,7 +245,7 @@ impl Node {
                         peer,
                         "replaced damaged records; check the disk"
                     );
-                    rivven_metrics::counter!(MENDED_RECORDS).increment(end - start);
+                    metrics::counter!(MENDED_RECORDS).increment(end - start);
                     return Some(Ok(true));
                 }
                 Err(error) => return Some(Err(error)),

@@ -158,7 +158,7 @@ async fn send_stored(node: Arc<Node>, peer: NodeId, is_awaited: bool) {
         };
         let mut answer = Answer::Refused;
         if let Some(content) = stored_content(&node, &due, order, max_bytes).await {
-            rivven_metrics::counter!(CATCH_UP_BYTES).increment(content.size() as u64);
+            metrics::counter!(CATCH_UP_BYTES).increment(content.size() as u64);
             if is_throttled {
                 node.pace
                     .copies

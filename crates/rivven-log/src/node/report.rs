@@ -47,8 +47,8 @@ impl Report {
             .values()
             .map(|topic| (topic.name.clone(), topic.bytes, topic.lag));
         for (name, bytes, lag) in gone.map(|name| (name, 0, 0)).chain(figures) {
-            rivven_metrics::gauge!(STORED_BYTES, "topic" => name.clone()).set(bytes as f64);
-            rivven_metrics::gauge!(LAG_RECORDS, "topic" => name).set(lag as f64);
+            metrics::gauge!(STORED_BYTES, "topic" => name.clone()).set(bytes as f64);
+            metrics::gauge!(LAG_RECORDS, "topic" => name).set(lag as f64);
         }
         self.topics.extend(topics.keys().cloned());
         if let Some(cause) = ignored.as_ref().filter(|_| ignored != self.ignored) {
@@ -59,8 +59,8 @@ impl Report {
         }
         self.ignored.clone_from(&ignored);
         if let Some(Space { free, size }) = space {
-            rivven_metrics::gauge!(DISK_FREE_BYTES).set(free as f64);
-            rivven_metrics::gauge!(DISK_SIZE_BYTES).set(size as f64);
+            metrics::gauge!(DISK_FREE_BYTES).set(free as f64);
+            metrics::gauge!(DISK_SIZE_BYTES).set(size as f64);
         }
         let mut store = StoreStatus::default();
         store.bytes = topics.values().map(|topic| topic.bytes).sum();

@@ -250,8 +250,8 @@ fn count_appends(written: &[Written]) {
         bytes += batch.bytes().len() as u64;
     }
     if records > 0 {
-        rivven_metrics::counter!(APPENDED_RECORDS).increment(records);
-        rivven_metrics::counter!(APPENDED_BYTES).increment(bytes);
+        metrics::counter!(APPENDED_RECORDS).increment(records);
+        metrics::counter!(APPENDED_BYTES).increment(bytes);
     }
 }
 

@@ -123,7 +123,7 @@ async fn scrub(
             Err(_) => return None,
         };
         let bytes: u64 = batches.iter().map(|batch| batch.bytes().len() as u64).sum();
-        rivven_metrics::counter!(SCRUBBED_BYTES).increment(bytes);
+        metrics::counter!(SCRUBBED_BYTES).increment(bytes);
         let next = match batches.last() {
             Some(last) => last.end(),
             None => Some(summary()?.start).filter(|start| *start > offset)?,

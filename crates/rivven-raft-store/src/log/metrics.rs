@@ -2,27 +2,27 @@
 
 use std::time::Duration;
 
-use rivven_metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
+use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use rivven_types::define_metrics;
 
 define_metrics! {
-    QUEUE_DEPTH = "raft_log_queue_depth", Gauge, &[],
+    QUEUE_DEPTH = "rivven_raft_log_queue_depth", Gauge, &[],
         "Operations that wait for the writer thread of the log.";
-    BATCH_ENTRIES = "raft_log_batch_entries", Histogram, &[],
+    BATCH_ENTRIES = "rivven_raft_log_batch_entries", Histogram, &[],
         "Entries in a batch, which has one fsync.";
-    BATCH_BYTES = "raft_log_batch_bytes", Histogram, &[],
+    BATCH_BYTES = "rivven_raft_log_batch_bytes", Histogram, &[],
         "Size of the entries in a batch.";
-    COMMIT_SECONDS = "raft_log_commit_seconds", Histogram, &[],
+    COMMIT_SECONDS = "rivven_raft_log_commit_seconds", Histogram, &[],
         "Time until a batch is durable, with the wait for earlier batches to move from the journal to the log file.";
-    SYNC_SECONDS = "raft_log_sync_seconds", Histogram, &[],
+    SYNC_SECONDS = "rivven_raft_log_sync_seconds", Histogram, &[],
         "Time that the disk takes to write and sync a batch; it must stay far below the election timeout.";
-    WRITTEN_BYTES = "raft_log_written_bytes_total", Counter, &[],
+    WRITTEN_BYTES = "rivven_raft_log_written_bytes_total", Counter, &[],
         "Encoded bytes written and synced.";
-    TAIL_ENTRIES = "raft_log_tail_entries_total", Counter, &[],
+    TAIL_ENTRIES = "rivven_raft_log_tail_entries_total", Counter, &[],
         "Entries read from memory.";
-    FILE_ENTRIES = "raft_log_file_entries_total", Counter, &[],
+    FILE_ENTRIES = "rivven_raft_log_file_entries_total", Counter, &[],
         "Entries read from the log file.";
-    FAILURES = "raft_log_failures_total", Counter, &["code"],
+    FAILURES = "rivven_raft_log_failures_total", Counter, &["code"],
         "Logs that have stopped after an error, by its code.";
 }
 

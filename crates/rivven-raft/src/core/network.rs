@@ -17,6 +17,7 @@ use futures_util::{
     FutureExt, Stream, TryFutureExt as _,
     future::{BoxFuture, Either, select},
 };
+use metrics::Histogram;
 use openraft::{
     OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2,
     base::BoxStream,
@@ -28,7 +29,6 @@ use openraft::{
     },
 };
 use openraft_rt::AsyncRuntime;
-use rivven_metrics::Histogram;
 use rivven_raft_client::config::Timing;
 use rivven_transport_rpc::{
     CallCtx, CallError, LinkEstimate, MAX_CALL_TIME, Method, PeerStatus, TransferCtx, Transport,

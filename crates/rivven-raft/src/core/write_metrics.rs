@@ -6,9 +6,9 @@ use std::{
     time::Duration,
 };
 
+use metrics::{Gauge, Histogram, gauge, histogram};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft_rt_tokio::TokioWatchReceiver;
-use rivven_metrics::{Gauge, Histogram, gauge, histogram};
 use rivven_raft_store::LogActivity;
 use rivven_transport_rpc::internal::Ticks;
 use rivven_types::{NodeId, internal::lock};

@@ -5,7 +5,7 @@ use std::{
     sync::Mutex,
 };
 
-use rivven_metrics::{counter, gauge};
+use metrics::{counter, gauge};
 use rivven_raft_client::system::membership::{
     MAX_MEMBERSHIP_EVENTS, MemberCommand, MembershipEvent, MembershipEventKind, Recorded as _,
 };

@@ -2,7 +2,7 @@
 //!
 //! Each label has a fixed set of values, or one for each transfer type of this program.
 
-use rivven_metrics::{Counter, Gauge, counter, gauge};
+use metrics::{Counter, Gauge, counter, gauge};
 
 use super::names::{CONNECTIONS, HANDSHAKE_FAILURES, REFUSED, TRANSFER_BYTES, TRANSFERS};
 use crate::Rejection;

@@ -7,45 +7,45 @@ const CLASS: &[&str] = &["peer", "class"];
 const OUTCOME: &[&str] = &["peer", "class", "outcome"];
 
 define_metrics! {
-    CALLS_STARTED = "transport_calls_started_total", Counter, CLASS,
+    CALLS_STARTED = "rivven_transport_calls_started_total", Counter, CLASS,
         "Calls that this node started.";
-    CALLS = "transport_calls_total", Counter, OUTCOME,
+    CALLS = "rivven_transport_calls_total", Counter, OUTCOME,
         "Calls of this node that ended, by the outcome that the caller saw.";
-    CALL_SECONDS = "transport_call_seconds", Histogram, CLASS,
+    CALL_SECONDS = "rivven_transport_call_seconds", Histogram, CLASS,
         "Time from the start of an answered call to its response, queues included.";
-    SENT_BYTES = "transport_sent_bytes_total", Counter, CLASS,
+    SENT_BYTES = "rivven_transport_sent_bytes_total", Counter, CLASS,
         "Bytes of requests and responses that this node sent, without their frames.";
-    RECEIVED_BYTES = "transport_received_bytes_total", Counter, CLASS,
+    RECEIVED_BYTES = "rivven_transport_received_bytes_total", Counter, CLASS,
         "Bytes of requests and responses that this node received, without their frames.";
-    SERVED_STARTED = "transport_served_started_total", Counter, CLASS,
+    SERVED_STARTED = "rivven_transport_served_started_total", Counter, CLASS,
         "Calls of peers whose handler was started here.";
-    SERVED = "transport_served_total", Counter, OUTCOME,
+    SERVED = "rivven_transport_served_total", Counter, OUTCOME,
         "Calls of peers whose handler ended here, by outcome.";
-    SERVED_SECONDS = "transport_served_seconds", Histogram, CLASS,
+    SERVED_SECONDS = "rivven_transport_served_seconds", Histogram, CLASS,
         "Duration of handlers that answered.";
-    REFUSED = "transport_refused_total", Counter, &["class", "reason"],
+    REFUSED = "rivven_transport_refused_total", Counter, &["class", "reason"],
         "Calls and transfers of peers that were refused before their handler started, by the code of the refusal.";
-    TRANSFERS = "transport_transfers_total", Counter, &["direction", "transfer", "outcome"],
+    TRANSFERS = "rivven_transport_transfers_total", Counter, &["direction", "transfer", "outcome"],
         "Transfers that ended, by transfer type and outcome.";
-    TRANSFER_BYTES = "transport_transfer_bytes_total", Counter, &["peer", "direction", "transfer"],
+    TRANSFER_BYTES = "rivven_transport_transfer_bytes_total", Counter, &["peer", "direction", "transfer"],
         "Bytes of transfer content, without frames; repeated bytes count again.";
-    CONNECTIONS = "transport_connections", Gauge, &["side", "purpose"],
+    CONNECTIONS = "rivven_transport_connections", Gauge, &["side", "purpose"],
         "Connections after both hellos, by the side that dialled and by purpose.";
-    HANDSHAKE_FAILURES = "transport_handshake_failures_total", Counter, &["side", "reason"],
+    HANDSHAKE_FAILURES = "rivven_transport_handshake_failures_total", Counter, &["side", "reason"],
         "Connections that failed before both hellos, by the side that dialled and by reason.";
-    SEALED = "transport_datagrams_sealed_total", Counter, &[],
+    SEALED = "rivven_transport_datagrams_sealed_total", Counter, &[],
         "Datagrams encrypted for sending.";
-    SEALED_BYTES = "transport_datagram_sealed_bytes_total", Counter, &[],
+    SEALED_BYTES = "rivven_transport_datagram_sealed_bytes_total", Counter, &[],
         "Bytes of the datagrams encrypted for sending, with the overhead of encryption.";
-    OPENED = "transport_datagrams_opened_total", Counter, &[],
+    OPENED = "rivven_transport_datagrams_opened_total", Counter, &[],
         "Datagrams received that are authentic and not repeated.";
-    OPENED_BYTES = "transport_datagram_opened_bytes_total", Counter, &[],
+    OPENED_BYTES = "rivven_transport_datagram_opened_bytes_total", Counter, &[],
         "Bytes of the datagrams received, with the overhead of encryption.";
-    DROPPED = "transport_datagrams_dropped_total", Counter, &["reason"],
+    DROPPED = "rivven_transport_datagrams_dropped_total", Counter, &["reason"],
         "Datagrams received and dropped, by the code of the error.";
 }
 
 /// Registers the descriptions with the recorder. Idempotent.
 pub(super) fn describe() {
-    METRICS.iter().for_each(rivven_metrics::describe_with_unit);
+    METRICS.iter().for_each(metrics::describe_with_unit);
 }

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_metrics::Counter;
+use metrics::Counter;
 use rivven_types::{
     NodeId,
     internal::{encoding, lock},

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, future::Future, panic::AssertUnwindSafe, sync::
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_metrics::Counter;
+use metrics::Counter;
 use tokio::{sync::Mutex, time::sleep_until};
 use tracing::{debug, error};
 

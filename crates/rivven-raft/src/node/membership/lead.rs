@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use metrics::counter;
 use rivven_kv::Refusal;
-use rivven_metrics::counter;
 use rivven_raft_client::{
     ObservedResult, OwnChange,
     system::{
