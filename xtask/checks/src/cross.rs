@@ -7,7 +7,6 @@ pub(crate) mod arm;
 mod conda_rust;
 #[cfg(unix)]
 pub(crate) mod macos_windows;
-pub(crate) mod minimum_rust;
 
 use std::{collections::BTreeSet, path::Path, process::Command};
 

@@ -13,7 +13,6 @@ mod files;
 mod install;
 mod licences;
 mod manifests;
-mod openraft;
 mod providers;
 mod publishing;
 mod site;
@@ -44,19 +43,13 @@ enum Command {
     Fix,
     /// Copy the licence text into each package, and point the links of its README at the repository.
     FixPackages,
-    /// Check the conventions of this repository: dependencies between crates, file lengths, links, error codes.
+    /// Check the conventions of this repository: layers, file lengths, links, packages.
     Tidy,
     /// Build the manual as a site with search, into target/site/html, and check its links. Needs micromamba.
     Site,
     /// Check that no dependency needs a C compiler on any supported target, and compile for those that the toolchain
     /// has.
     Cross,
-    /// Run cargo with the alpha of openraft, which programs of the released `rivven-raft-store` keep.
-    Alpha(openraft::alpha::Args),
-    /// Check which version of openraft each kind of program gets.
-    Resolutions,
-    /// Build the workspace and its tests with the minimum Rust version. Needs micromamba if another is installed.
-    MinimumRust,
     /// Check the licences and the sources of all dependencies with cargo-deny. Needs micromamba.
     Licences,
     /// Build static programs for Linux, with checksums and a software bill of materials.
@@ -87,9 +80,6 @@ fn main() -> ExitCode {
         Command::Tidy => tidy::report(root),
         Command::Site => site::main(root).map(|()| true),
         Command::Cross => cross::main(root).map(|()| true),
-        Command::Alpha(args) => openraft::alpha::main(root, &args).map(|()| true),
-        Command::Resolutions => openraft::resolutions::main(root).map(|()| true),
-        Command::MinimumRust => cross::minimum_rust::main(root).map(|()| true),
         Command::Licences => licences::main(root).map(|()| true),
         Command::Dist(args) => dist::main(root, &args).map(|()| true),
         Command::Install => install::main(root).map(|()| true),

@@ -38,36 +38,28 @@ pub(crate) struct Published {
     /// Folder of the package, relative to the root.
     pub(crate) folder: PathBuf,
     pub(crate) package: Package,
-    /// Whether the package is a member of the workspace. Only a member can inherit settings from it.
-    pub(crate) is_member: bool,
 }
 
 impl Packages {
     pub(crate) fn of(root: &Path) -> Result<Self> {
-        let mut members = packages_of(root)?;
+        let metadata = MetadataCommand::new().current_dir(root).no_deps().exec();
+        let metadata = metadata.with_context(|| format!("cargo cannot read {}", root.display()))?;
         let mut published = Vec::new();
-        for entry in fs::read_dir(root.join("crates"))? {
-            let folder = Path::new("crates").join(entry?.file_name());
-            let manifest = folder.join("Cargo.toml");
-            if !root.join(&manifest).exists() {
-                continue;
+        let mut tools = Vec::new();
+        for package in metadata.packages {
+            let manifest = package.manifest_path.strip_prefix(&metadata.workspace_root)?;
+            match manifest.parent().filter(|folder| folder.starts_with("crates")) {
+                Some(folder) => published.push(Published {
+                    folder: folder.into(),
+                    package,
+                }),
+                None => tools.push(package),
             }
-            let is_in_folder = |package: &Package| package.manifest_path.ends_with(&manifest);
-            let member = members.iter().position(is_in_folder);
-            let package = match member {
-                Some(index) => Some(members.swap_remove(index)),
-                None => packages_of(&root.join(&folder))?.into_iter().find(is_in_folder),
-            };
-            published.push(Published {
-                package: package.with_context(|| format!("{} has no package", manifest.display()))?,
-                folder,
-                is_member: member.is_some(),
-            });
         }
         published.sort_by(|a, b| a.folder.cmp(&b.folder));
         Ok(Self {
             published,
-            tools: members,
+            tools,
             manifest: fs::read_to_string(root.join("Cargo.toml"))?,
         })
     }
@@ -127,18 +119,11 @@ pub(crate) fn with_absolute_links(text: &str, folder: &Path, repository: &str) -
     rewritten
 }
 
-/// Replaces the addresses of files of `repository` in the README of a package by relative links.
-pub(crate) fn with_relative_links(text: &str, repository: &str) -> String {
-    text.replace(&format!("]({repository}/blob/HEAD/"), "](../../")
-        .replace(&format!("]({repository}/raw/HEAD/"), "](../../")
-}
-
-/// Members of the workspace that `folder` belongs to.
-fn packages_of(folder: &Path) -> Result<Vec<Package>> {
-    let manifest = folder.join("Cargo.toml");
-    let metadata = MetadataCommand::new().manifest_path(&manifest).no_deps().exec();
-    let metadata = metadata.with_context(|| format!("cargo cannot read {}", manifest.display()))?;
-    Ok(metadata.packages)
+/// Replaces the addresses of files of `repository` in `text`, the README in `folder`, by relative links.
+pub(crate) fn with_relative_links(text: &str, folder: &Path, repository: &str) -> String {
+    let root = format!("]({}", "../".repeat(folder.iter().count()));
+    text.replace(&format!("]({repository}/blob/HEAD/"), &root)
+        .replace(&format!("]({repository}/raw/HEAD/"), &root)
 }
 
 /// Leaves a file alone that already has `text`, because cargo rebuilds a crate whose README is newer.

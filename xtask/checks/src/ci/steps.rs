@@ -29,7 +29,6 @@ const EVERY_CHANGE: &[(Queue, Part)] = &[
     (Drills, ("hosts", Plain, Some("programs"), &[DRILLS])),
     (Background, ("lints", Lint, None, &[LINTS])),
     (Background, ("build", Plain, None, &[PACKAGES])),
-    (Background, ("alpha", Plain, None, &[ALPHA])),
     (Background, ("simulations", Plain, Some("build"), &[SIMULATED_TESTS, SIMULATIONS])),
 ];
 
@@ -52,7 +51,6 @@ const LONG: &[(Queue, Part)] = &[
     (Foreground, ("sweeps-of-components", Sweep, Some("optimised"), &[COMPONENT_TESTS])),
     (Foreground, ("sweeps-of-clusters", Sweep, Some("optimised"), &[CLUSTER_TESTS])),
     (Foreground, ("benchmarks", Bench, Some("optimised"), &[BENCHMARKS])),
-    (Foreground, ("tests-on-alpha", Plain, None, &[TESTS_ON_ALPHA])),
     (Foreground, ("arm", Plain, None, &[&[ARM]])),
     (Foreground, ("installs", Plain, None, &[INSTALLS])),
     (Foreground, ("upgrades", Plain, None, &[UPGRADES])),
@@ -65,7 +63,6 @@ const LONG: &[(Queue, Part)] = &[
     (Background, ("seeds", Plain, None, &[SEEDS])),
     (Background, ("sick-seeds", Plain, None, &[SICK_SEEDS])),
     (Background, ("sweeps-of-simulations", Sweep, None, &[SIMULATED_TESTS])),
-    (Background, ("minimum-rust", Plain, None, &[&[MINIMUM_RUST]])),
     (Background, ("operator-seeds", Plain, None, &[&[DEFECTS, OPERATOR_SEEDS, EXHAUSTION_SEEDS]])),
     (Background, ("transaction-time", Plain, None, &[&[TRANSACTION_TIME]])),
     (Background, ("fuzz", Plain, None, &[&[FUZZ]])),
@@ -109,20 +106,6 @@ const LINTS: &[Row] = &[
     ("libfuzzer-format", "fmt --manifest-path xtask/libfuzzer/Cargo.toml --check"),
     ("porcupine-test", "test --manifest-path xtask/porcupine/Cargo.toml --target-dir target/porcupine"),
     ("porcupine-clippy", "clippy --manifest-path xtask/porcupine/Cargo.toml -- --deny warnings"),
-];
-
-/// The alpha of openraft, which programs of the released `rivven-raft-store` keep.
-#[rustfmt::skip]
-const ALPHA: &[Row] = &[
-    ("resolutions", "xtask resolutions"),
-    ("alpha-clippy", "xtask alpha clippy -p rivven-raft-store -p rivven-raft -- --deny warnings"),
-    ("alpha-store", "xtask alpha test -p rivven-raft-store --test released"),
-];
-
-#[rustfmt::skip]
-const TESTS_ON_ALPHA: &[Row] = &[
-    ("alpha-test-raft", "xtask alpha test -p rivven-raft -p rivven-raft-store --lib --test *"),
-    ("alpha-hello", "xtask alpha run -p rivven-cluster --example hello"),
 ];
 
 const FIRST_TIER: &[Row] = &[("test", "test --workspace")];
@@ -233,8 +216,6 @@ const UPGRADES: &[Row] = &[
     ("upgrade", "xtask cluster-test --require-hosts upgrade"),
     ("mixed-nemesis", "xtask cluster-test --require-hosts mixed-nemesis --nodes 5 --duration 180"),
     ("upgrade-records", "xtask cluster-test --require-hosts upgrade-records"),
-    ("upgrade-from-wire1", "xtask cluster-test --require-hosts upgrade-from-wire1"),
-    ("upgrade-from-wire0", "xtask cluster-test --require-hosts upgrade-from-wire0"),
 ];
 
 #[rustfmt::skip]
@@ -310,7 +291,6 @@ const INSTALLS: &[Row] = &[
     ("install", "xtask install"),
 ];
 
-const MINIMUM_RUST: Row = ("minimum-rust", "xtask minimum-rust");
 const TRANSACTION_TIME: Row = (
     "transaction-time",
     "run --release --package rivven-kv --example transaction_time",

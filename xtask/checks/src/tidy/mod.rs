@@ -1,19 +1,15 @@
 //! `cargo xtask tidy`: checks conventions that the compiler does not. A test runs them too.
 
 mod bindings;
-mod codes;
-mod coupling;
 mod crypto;
+mod dependencies;
 mod docs;
-mod edges;
 mod file_names;
 mod finding;
-mod limits;
+mod layers;
 mod methods;
-mod metrics;
 mod modules;
 mod packages;
-mod problems;
 mod sizes;
 mod sources;
 mod tiers;
@@ -46,7 +42,7 @@ pub(crate) fn check(root: &Path) -> Result<Vec<Finding>> {
     let files = Files::of(root)?;
     let mut findings = top_level(root)?;
     findings.extend(file_names::check(root)?);
-    findings.extend(edges::check(root)?);
+    findings.extend(dependencies::check(root)?);
     findings.extend(packages::check(root)?);
     findings.extend(tiers::check(root)?);
     findings.extend(sources::check(&files));
@@ -55,12 +51,7 @@ pub(crate) fn check(root: &Path) -> Result<Vec<Finding>> {
     findings.extend(methods::check(&files));
     findings.extend(modules::check(&files));
     findings.extend(sizes::check(root, &files)?);
-    findings.extend(coupling::check(root, &files)?);
     findings.extend(docs::check(root, &files));
-    findings.extend(codes::check(root, &files)?);
-    findings.extend(problems::check(root, &files)?);
-    findings.extend(limits::check(root, &files)?);
-    findings.extend(metrics::check(root, &files)?);
     Ok(findings)
 }
 

@@ -3,7 +3,7 @@
 //! Reads `use` declarations and paths that start with `crate`, `super`, `self` or a child module. A re-exported name
 //! counts as an import of the module that defines it. Tests are left out.
 
-pub(super) mod scan;
+mod scan;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,7 +41,6 @@ pub(super) struct Source<'a> {
     pub(super) krate: &'a str,
     /// Path of its module, such as `a::b`; empty for the root.
     pub(super) module: String,
-    pub(super) text: &'a str,
     /// Whether it is compiled for tests only.
     pub(super) is_test: bool,
 }
@@ -49,13 +48,12 @@ pub(super) struct Source<'a> {
 /// Files in the `src` of every crate.
 pub(super) fn sources(files: &Files) -> Vec<Source<'_>> {
     let crates = crates(files);
-    let sources = files.rust.iter().filter_map(|(path, text)| {
+    let sources = files.rust.iter().filter_map(|(path, _)| {
         let (krate, module) = module_of(path)?;
         let is_test = is_test(crates.get(krate)?, &module);
         Some(Source {
             krate,
             module,
-            text,
             is_test,
         })
     });
@@ -87,7 +85,7 @@ fn xtask(files: &Files) -> BTreeMap<&str, Modules> {
     packages
 }
 
-/// Crate and module of the file `crates/NAME/src/…`.
+/// Crate and module of the file `crates/CRATE/src/…`, where the crate may be in the folder of a layer.
 fn module_of(path: &Path) -> Option<(&str, String)> {
     let (name, file) = path.to_str()?.strip_prefix("crates/")?.split_once("/src/")?;
     Some((name, module_path(file)?))

@@ -1,13 +1,13 @@
-//! Check that each package in `crates` is fit to publish, also one that is no member of the workspace.
+//! Check that each package in `crates` is fit to publish.
 
 use std::{fs, path::Path};
 
 use anyhow::Result;
-use cargo_metadata::{DependencyKind, Package, semver::VersionReq};
+use cargo_metadata::Package;
 use serde_json::Value;
 
 use super::{docs, finding::Finding};
-use crate::publishing::{LICENCE, Packages, Published, README, with_absolute_links, with_relative_links};
+use crate::publishing::{LICENCE, Packages, README, with_absolute_links, with_relative_links};
 
 /// Most keywords, and most categories, that crates.io accepts for a package.
 const MAX_LABELS: usize = 5;
@@ -48,7 +48,6 @@ pub(super) fn check(root: &Path) -> Result<Vec<Finding>> {
         let mut faults = shared_settings(package, &packages);
         faults.extend(labels(package));
         faults.extend(docs_rs(package));
-        faults.extend(order(published, &packages));
         let manifest = folder.join("Cargo.toml");
         let in_manifest = |fault| Finding::fatal(format!("{}: {fault}", manifest.display()));
         findings.extend(faults.into_iter().map(in_manifest));
@@ -87,9 +86,7 @@ fn shared_settings(package: &Package, packages: &Packages) -> Vec<String> {
     for (key, value) in settings {
         let shared = packages.shared(key).unwrap_or_default();
         if value.as_deref() != Some(shared) {
-            faults.push(format!(
-                "set `{key}.workspace = true`, or outside the workspace `{key} = \"{shared}\"`"
-            ));
+            faults.push(format!("set `{key}.workspace = true`"));
         }
     }
     faults
@@ -152,28 +149,6 @@ fn docs_rs(package: &Package) -> Vec<String> {
         .collect()
 }
 
-/// Checks that the members of the workspace can be published first, and the other packages then in any order. Cargo
-/// finds the order among the members.
-fn order(published: &Published, packages: &Packages) -> Vec<String> {
-    let is_outside = |name: &str| {
-        let mut outside = packages.published.iter().filter(|other| !other.is_member);
-        outside.any(|other| other.package.name.as_str() == name)
-    };
-    let mut faults = Vec::new();
-    for dependency in &published.package.dependencies {
-        // Cargo leaves a dependency of tests out of the package if it has no version.
-        let is_left_out =
-            dependency.kind == DependencyKind::Development && dependency.req == VersionReq::STAR;
-        if !is_left_out && is_outside(&dependency.name) {
-            faults.push(format!(
-                "{} is outside the workspace, and so is published last; use it only in tests, without a version",
-                dependency.name
-            ));
-        }
-    }
-    faults
-}
-
 fn licence_text(root: &Path, folder: &Path, licence: &str) -> Option<Finding> {
     let path = folder.join(LICENCE);
     let file = root.join(&path);
@@ -196,7 +171,7 @@ fn readme(root: &Path, folder: &Path, repository: Option<&str>) -> Vec<Finding> 
         let fault = format!("{at}: a relative link does not work on docs.rs; {RUN_FIX}");
         return vec![Finding::fatal(fault)];
     }
-    docs::check_file(root, &path, &with_relative_links(&text, repository))
+    docs::check_file(root, &path, &with_relative_links(&text, folder, repository))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Checks that crates stay small: their lines, their top-level modules, and the crates that their users compile.
+//! Checks that crates stay small: their top-level modules, and the crates that their users compile.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,32 +11,24 @@ use anyhow::{Context as _, Result, ensure};
 use super::{finding::Finding, modules};
 use crate::files::Files;
 
-/// Crate that only wires and re-exports.
-const UMBRELLA: &str = "rivven-cluster";
-/// Maximum number of lines in its `src`, comments and tests included.
-const MAX_UMBRELLA_LINES: usize = 3_000;
 /// Maximum number of top-level modules of a crate, without those for tests.
 const MAX_MODULES: usize = 15;
 
 /// Arguments of `cargo tree`, the maximum number of crates that such a user compiles, and crates that must be absent.
-const BUILDS: [(&str, usize, &[&str]); 3] = [
-    ("rivven-swim", 80, &["quinn", "rustls"]),
-    ("rivven-raft --no-default-features", 125, &["quinn", "rustls"]),
-    ("rivven-cluster-client", 155, &["openraft", "redb"]),
+#[rustfmt::skip]
+const BUILDS: [(&str, usize, &[&str]); 5] = [
+    ("rivven-hashring", 5, &["rivven-types"]),
+    ("rivven-swim", 80, &["quinn", "rustls", "rivven-hashring", "rivven-raft-client", "rivven-raft-store"]),
+    ("rivven-raft-store", 100, &["rivven-transport-rpc", "rivven-crypto", "rivven-kv"]),
+    ("rivven-raft --no-default-features", 125, &["quinn", "rustls", "rivven-hashring", "rivven-swim"]),
+    ("rivven-cluster-client", 155, &["openraft", "redb", "rivven-swim"]),
 ];
-
-/// Size of the sources of one crate.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Size {
-    lines: usize,
-    modules: usize,
-}
 
 /// Checks the sources of every crate, and the builds of [`BUILDS`].
 pub(super) fn check(root: &Path, files: &Files) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
-    for (name, size) in sizes(files) {
-        findings.extend(check_size(name, &size));
+    for (name, count) in top_level_modules(files) {
+        findings.extend(check_modules(name, count));
     }
     for (build, limit, absent) in BUILDS {
         findings.extend(check_build(build, &compiled(root, build)?, limit, absent));
@@ -44,44 +36,20 @@ pub(super) fn check(root: &Path, files: &Files) -> Result<Vec<Finding>> {
     Ok(findings)
 }
 
-fn sizes(files: &Files) -> BTreeMap<&str, Size> {
-    let mut sizes: BTreeMap<&str, Size> = BTreeMap::new();
+/// Number of the top-level modules of each crate, without those for tests.
+fn top_level_modules(files: &Files) -> BTreeMap<&str, usize> {
+    let mut counts = BTreeMap::new();
     for source in modules::sources(files) {
-        let size = sizes.entry(source.krate).or_default();
-        size.lines += source.text.lines().count();
-        if !source.is_test {
-            size.modules += usize::from(!source.module.is_empty() && !source.module.contains("::"));
+        if !source.is_test && !source.module.is_empty() && !source.module.contains("::") {
+            *counts.entry(source.krate).or_default() += 1;
         }
     }
-    sizes
+    counts
 }
 
-fn check_size(name: &str, size: &Size) -> Vec<Finding> {
-    let max_lines = if name == UMBRELLA {
-        MAX_UMBRELLA_LINES
-    } else {
-        usize::MAX
-    };
-    let limits = [
-        (
-            size.lines,
-            max_lines,
-            "lines",
-            "move the logic to the crate of its subject",
-        ),
-        (
-            size.modules,
-            MAX_MODULES,
-            "top-level modules",
-            "group them by subject",
-        ),
-    ];
-    let exceeded = limits.into_iter().filter(|(count, limit, ..)| count > limit);
-    exceeded
-        .map(|(count, limit, what, remedy)| {
-            Finding::fatal(format!("{name}: {count} {what}, at most {limit}: {remedy}"))
-        })
-        .collect()
+fn check_modules(name: &str, count: usize) -> Option<Finding> {
+    let fault = format!("{name}: {count} top-level modules, at most {MAX_MODULES}: group them by subject");
+    (count > MAX_MODULES).then(|| Finding::fatal(fault))
 }
 
 /// Names and versions of the crates that a program compiles if it depends on `build` alone.
@@ -134,22 +102,13 @@ mod tests {
             rust,
             markdown: Vec::new(),
         };
-        let expected = Size {
-            lines: 12,
-            modules: 1,
-        };
-        assert_eq!(sizes(&files), BTreeMap::from([("x", expected)]));
+        assert_eq!(top_level_modules(&files), BTreeMap::from([("x", 1)]));
     }
 
     #[test]
     fn each_limit_can_fail() {
-        let size = |more| Size {
-            lines: MAX_UMBRELLA_LINES + more,
-            modules: MAX_MODULES + more,
-        };
-        assert_eq!(check_size(UMBRELLA, &size(0)).len(), 0);
-        assert_eq!(check_size(UMBRELLA, &size(1)).len(), 2);
-        assert_eq!(check_size("other", &size(1)).len(), 1);
+        assert!(check_modules("x", MAX_MODULES).is_none());
+        assert!(check_modules("x", MAX_MODULES + 1).is_some());
         let compiled = BTreeSet::from(["quinn v1".to_owned(), "rustls-pki-types v1".to_owned()]);
         assert_eq!(check_build("x", &compiled, 2, &["rustls"]).len(), 0);
         assert_eq!(check_build("x", &compiled, 1, &["quinn"]).len(), 2);

@@ -1,4 +1,4 @@
-//! Each rule fails on a small checkout with the member `a`, the package `b` outside the workspace, and a tool.
+//! Each rule fails on a small checkout with the package `a`, the package `b` in the folder of a layer, and a tool.
 
 use std::assert_matches;
 
@@ -10,8 +10,7 @@ use crate::publishing::fix;
 const WORKSPACE: &str = r#"
 [workspace]
 resolver = "2"
-members = ["crates/*", "tool"]
-exclude = ["crates/b"]
+members = ["crates/a", "crates/layer/b", "tool"]
 
 [workspace.package]
 version = "0.1.5"
@@ -51,9 +50,9 @@ fn checkout() -> TempDir {
         ("crates/a/Cargo.toml", &PACKAGE.replace("NAME", "a")),
         ("crates/a/README.md", "[page](../../docs/page.md#heading)"),
         ("crates/a/src/lib.rs", ""),
-        ("crates/b/Cargo.toml", &PACKAGE.replace("NAME", "b")),
-        ("crates/b/README.md", "[a](../a/README.md)"),
-        ("crates/b/src/lib.rs", ""),
+        ("crates/layer/b/Cargo.toml", &PACKAGE.replace("NAME", "b")),
+        ("crates/layer/b/README.md", "[a](../../a/README.md)"),
+        ("crates/layer/b/src/lib.rs", ""),
     ] {
         let file = root.path().join(path);
         fs::create_dir_all(file.parent().unwrap()).unwrap();
@@ -87,12 +86,11 @@ fn the_fix_adds_the_licence_texts_and_mends_the_links() {
 #[test]
 fn each_rule_can_fail() {
     let member = "crates/a/Cargo.toml";
-    let outside = "crates/b/Cargo.toml";
-    let needs_b = "[dependencies]\nb = { path = \"../b\" }\n[features]";
+    let inner = "crates/layer/b/Cargo.toml";
     for (path, from, to, expected) in [
-        (outside, "0.1.5", "0.1.4", "`version = \"0.1.5\"`"),
-        (outside, "1.90", "1.89", "`rust-version = \"1.90\"`"),
-        (outside, "Apache-2.0", "MIT", "`license = \"Apache-2.0\"`"),
+        (inner, "0.1.5", "0.1.4", "`version.workspace = true`"),
+        (inner, "1.90", "1.89", "`rust-version.workspace = true`"),
+        (inner, "Apache-2.0", "MIT", "`license.workspace = true`"),
         (member, "repository", "homepage", "`repository.workspace = true`"),
         (member, "description", "# description", "`description`"),
         (member, "\"raft\"", "", "`keywords`"),
@@ -102,18 +100,22 @@ fn each_rule_can_fail() {
         (member, "true", "false", "docs.rs]`"),
         (member, "svg", "fuzzing", "`fuzzing`"),
         (member, "all-features = true", "features = [\"png\"]", "`png`"),
-        (member, "[features]", needs_b, "published last"),
         (
             "tool/Cargo.toml",
             "false",
             "true\nversion = \"1.0.0\"",
             "`publish = false`",
         ),
-        ("crates/b/LICENSE", "terms", "../../LICENSE", "must be a copy"),
         (
-            "crates/b/README.md",
+            "crates/layer/b/LICENSE",
+            "terms",
+            "../../LICENSE",
+            "must be a copy",
+        ),
+        (
+            "crates/layer/b/README.md",
             "https://example.org/r/blob/HEAD",
-            "../..",
+            "../../..",
             "relative link",
         ),
         ("docs/page.md", "Heading", "Other", "no such heading"),
@@ -122,12 +124,6 @@ fn each_rule_can_fail() {
         assert_matches!(&found[..], [text] if text.contains(expected),
             "{expected}: {found:?}");
     }
-}
-
-#[test]
-fn tests_may_use_a_package_outside_the_workspace_without_a_version() {
-    let uses_b = "[dev-dependencies]\nb = { path = \"../b\" }\n[features]";
-    assert_eq!(after_edit("crates/a/Cargo.toml", "[features]", uses_b), [""; 0]);
 }
 
 #[cfg(unix)]
