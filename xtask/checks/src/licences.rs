@@ -1,4 +1,4 @@
-//! `cargo xtask licences`: checks the licences and the sources of all dependencies against `.cargo/deny.toml`.
+//! `cargo xtask licences`: checks the licences, versions and sources of all dependencies against `.cargo/deny.toml`.
 //!
 //! Security advisories are left to the workflow on the code host, because their database is on the internet.
 
@@ -13,7 +13,7 @@ pub(crate) fn main(root: &Path) -> Result<()> {
     let tools = program::target_directory(root)?.join(format!("cargo-deny-{VERSION}"));
     packages::unpack(&tools, &[&format!("cargo-deny={VERSION}")], &[])?;
     let status = Command::new(tools.join("bin/cargo-deny"))
-        .args(["--locked", "check", "licenses", "sources"])
+        .args(["--locked", "check", "bans", "licenses", "sources"])
         .current_dir(root)
         .status()
         .context("cannot run the cargo-deny of conda-forge")?;

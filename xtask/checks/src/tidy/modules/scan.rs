@@ -35,8 +35,6 @@ pub(crate) struct Use {
     pub(super) name: String,
     /// Imported path.
     pub(crate) path: Vec<String>,
-    /// Whether it is a `pub use`.
-    pub(crate) is_public: bool,
     /// Whether the module itself uses the name, and does not only re-export it.
     used: bool,
 }
@@ -72,9 +70,7 @@ pub(crate) fn scan(text: &str) -> Module {
             ("pub", ["use", import @ ..] | ["(", _, ")", "use", import @ ..]) => {
                 let known = module.uses.len();
                 rest = read_use(import, &[], false, &mut module.uses);
-                for import in module.uses.iter_mut().skip(known) {
-                    import.is_public = after.first() == Some(&"use");
-                }
+                for import in module.uses.iter_mut().skip(known) {}
             }
             // A visibility names a module without using it.
             ("pub", ["(", "in", path @ ..]) => {
@@ -132,12 +128,7 @@ fn read_use<'a>(
         if name == "*" {
             path.pop();
         }
-        uses.push(Use {
-            name,
-            path,
-            is_public: false,
-            used,
-        });
+        uses.push(Use { name, path, used });
     };
     loop {
         match rest {
