@@ -17,9 +17,9 @@ const ITEMS: [&str; 9] = [
 
 /// Imports and items of a module, without its tests.
 #[derive(Debug, Default)]
-pub(crate) struct Module {
+pub(super) struct Module {
     /// Imports by `use`.
-    pub(crate) uses: Vec<Use>,
+    pub(super) uses: Vec<Use>,
     /// Names of items.
     pub(super) defines: BTreeSet<String>,
     /// Child modules that are compiled for tests only.
@@ -30,11 +30,11 @@ pub(crate) struct Module {
 
 /// Import of one name.
 #[derive(Debug)]
-pub(crate) struct Use {
+pub(super) struct Use {
     /// Name in this module, or `*`.
     pub(super) name: String,
     /// Imported path.
-    pub(crate) path: Vec<String>,
+    pub(super) path: Vec<String>,
     /// Whether the module itself uses the name, and does not only re-export it.
     used: bool,
 }
@@ -52,7 +52,7 @@ impl Module {
 }
 
 /// Reads a file.
-pub(crate) fn scan(text: &str) -> Module {
+pub(super) fn scan(text: &str) -> Module {
     let tokens = tokens(text);
     let mut module = Module::default();
     let mut rest = &tokens[..];
