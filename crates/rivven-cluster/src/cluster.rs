@@ -9,8 +9,9 @@ use std::{
 use bytes::Bytes;
 use rivven_cluster_access::{JoinTokenError, gossip_keys};
 use rivven_cluster_client::{Election, Kv, Lock};
-use rivven_cluster_controller::{PartitionManager, ShutdownReport};
+use rivven_cluster_drain::ShutdownReport;
 use rivven_cluster_health::{ClusterWatch, Measurements, node_health};
+use rivven_cluster_partitions::PartitionManager;
 use rivven_cluster_runtime::{
     AuditLog, Check, ClusterStatus, Members, RotateError, TransferError, raft_handle::RaftHandle,
 };

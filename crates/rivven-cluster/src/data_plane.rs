@@ -8,14 +8,14 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use rivven_cluster_controller::{
+use rivven_cluster_partitions::{
     Duty, Extent, Failure, FailureCause, Follow, Lead, Release, Replica, data_plane::Call, duty::PartitionKey,
 };
 use rivven_partition::{Position, ReplicaLoad, StorageLimits, TopicId};
 
 use crate::WeakCluster;
 
-pub(crate) use rivven_cluster_controller::data_plane::AnyPlane;
+pub(crate) use rivven_cluster_partitions::data_plane::AnyPlane;
 
 /// Default of [`DataPlane::duty_timeout`].
 const DUTY_TIMEOUT: Duration = Duration::from_secs(30);

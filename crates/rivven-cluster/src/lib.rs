@@ -62,10 +62,10 @@ mod data_plane;
 mod machines;
 mod node;
 pub mod offline;
-mod released;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub mod simulation;
+mod states;
 
 pub use cluster::{Cluster, WeakCluster};
 pub use data_plane::DataPlane;
@@ -74,11 +74,10 @@ pub use rivven_cluster_client::{
     WriteError,
 };
 pub use rivven_cluster_config::ClusterConfig;
-pub use rivven_cluster_controller::{
-    Fence, Follow, Lead, PartitionManager, Release, Replica, Singleton, SingletonRun,
-};
 pub use rivven_cluster_health::ClusterHealth;
+pub use rivven_cluster_partitions::{Fence, Follow, Lead, PartitionManager, Release, Replica};
 pub use rivven_cluster_runtime::{ClusterStatus, Members, StartError};
+pub use rivven_cluster_singleton::{Singleton, SingletonRun};
 pub use rivven_hashring::HashRing;
 pub use rivven_partition::TopicSpec;
 pub use rivven_raft::{
@@ -128,7 +127,7 @@ pub mod calls {
 /// moves when its node is drained, stops or fails, and when another node joins. A planned move waits for running calls.
 pub mod shards {
     pub use rivven_cluster_client::OwnerMethod;
-    pub use rivven_cluster_controller::{Shard, ShardOwner, Shards};
+    pub use rivven_cluster_shards::{Shard, ShardOwner, Shards};
 }
 
 /// Errors and observers of a [`Lock`], an [`Election`] or a [`Singleton`].
@@ -141,7 +140,7 @@ pub mod locks {
 /// The partition map, its settings, watches and rebalances, as [`PartitionManager`] and [`Client`] return them.
 pub mod topics {
     pub use rivven_cluster_client::{LeaderError, LeaderWatch, TopicLeaders};
-    pub use rivven_cluster_controller::{AssignmentUpdate, AssignmentWatch, RebalanceAction, TopicChange};
+    pub use rivven_cluster_partitions::{AssignmentUpdate, AssignmentWatch, RebalanceAction, TopicChange};
     pub use rivven_hashring::{RingError, RingReader};
     pub use rivven_partition::{
         Changes, Compacted, Effective, Imbalance, KEYS as SETTING_KEYS, Key as SettingKey, LeaderEpoch, Node,
@@ -156,7 +155,7 @@ pub mod topics {
 pub mod duties {
     pub use crate::data_plane::MetadataOnly;
     pub use rivven_cluster_client::Lapsed;
-    pub use rivven_cluster_controller::{
+    pub use rivven_cluster_partitions::{
         Duties, Duty, Extent, Failure, FailureCause, LEADER_LEASE, ReportError,
     };
     pub use rivven_partition::{Position, Start};
@@ -190,7 +189,7 @@ pub mod lifecycle {
     pub use crate::api::{features::FeatureError, start::ClusterBuilder};
     pub use crate::cluster::NotReady;
     pub use rivven_cluster_client::ClientError;
-    pub use rivven_cluster_controller::{DrainBlocker, DrainStatus, ShutdownReport};
+    pub use rivven_cluster_drain::{DrainBlocker, DrainStatus, ShutdownReport};
     pub use rivven_cluster_runtime::{
         BackupError, BackupKind, BackupNote, BackupOutlook, BackupRun, BackupSeries, BackupStatus,
         BackupVolume, Phase, SavedBackup, VolumeError,

@@ -16,19 +16,19 @@ use rivven_cluster_access::{
 };
 use rivven_cluster_client::{client, kv::Guards};
 use rivven_cluster_config::{ClusterConfig, Renewal, validate::CheckedConfig};
-use rivven_cluster_controller::{
-    ShutdownReport, controller,
-    data_plane::{AnyPlane, PlaneHost},
-    drain,
-    duty::DutySource,
-    registration::{self, DataPlaneKind},
-};
+use rivven_cluster_controller as controller;
+use rivven_cluster_drain::{Drainer, ShutdownReport};
 use rivven_cluster_health::{
     cluster_health::{self, Reporter},
     doctor::Instruments,
     monitor::Monitor,
 };
 use rivven_cluster_metadata::published::Published;
+use rivven_cluster_partitions::{
+    data_plane::{AnyPlane, PlaneHost},
+    duty::DutySource,
+    registration::{self, DataPlaneKind},
+};
 use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{
     StartError, backup,
@@ -42,13 +42,13 @@ use rivven_cluster_runtime::{
     raft_handle::RaftHandle,
     status::Stage,
 };
+use rivven_cluster_shards::ShardHost;
 use rivven_raft::NodeDir;
 use rivven_transport::{
     LocalIdentity, Router, TaskGroup,
     identity::{IdentityWatch, NodeIdentity},
     random_bytes,
 };
-use rivven_transport_rpc::internal::{Dispatch as _, Phases as _};
 use rivven_types::internal::lock;
 use tokio::{sync::watch, time::timeout};
 
@@ -80,6 +80,7 @@ pub(crate) struct LocalNode {
     pub(crate) keys: Arc<GossipKeys>,
     pub(crate) tokens: Arc<JoinTokens>,
     pub(crate) duties: Arc<DutySource>,
+    pub(crate) shards: ShardHost,
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) reporter: Arc<Reporter>,
     pub(crate) instruments: Arc<Instruments>,
@@ -176,9 +177,11 @@ impl LocalNode {
         client::serve(&router, Arc::clone(&published));
         let peers = Arc::new(Peers::new(&raft, &context, &published));
         let monitor = Arc::new(Monitor::new(&raft, &context, &published, &peers, &keys.keyring));
+        let duties = DutySource::new(&raft, &context, &published, &peers, &tasks).guarding(&router);
         let node = Self {
             tokens: JoinTokens::serve(&router, (issuer, first_key), &raft, &context, &published),
-            duties: DutySource::new(&raft, &context, &published, &peers, &tasks).guarding(&router),
+            shards: ShardHost::new(&duties),
+            duties,
             reporter: Reporter::serve(&router, &monitor),
             instruments: Instruments::serve(&router, &monitor, &tasks),
             monitor,
@@ -282,7 +285,7 @@ impl LocalNode {
             let context = &*context;
             let published = &*published;
             let node = raft.started().await;
-            let drainer = drain::Drainer::new(raft, context, published, &peers);
+            let drainer = Drainer::new(raft, context, published, &peers);
             let memory = monitor.memory.run(raft, context, published, router.admission());
             let registration = registration::run(raft, context, published, &peers, plane);
             let key_rotation = gossip_keys::lead(&keys, raft, context, published, &peers);
@@ -326,7 +329,8 @@ impl LocalNode {
             tracing::info!(node_id, "shutting down");
             self.monitor.say_farewell().await;
             let plane = self.plane();
-            let mut report = self.drainer().hand_over_all(&self.guards, plane.as_deref()).await;
+            let release_plane = async { plane.as_ref()?.release().await };
+            let mut report = self.drainer().hand_over_all(&self.guards, release_plane).await;
             // Must precede the goodbye: nodes that receive it do not wait for this node's lease.
             self.duties.end_lease();
             // An unheard goodbye is harmless: the other nodes then detect a crash.
@@ -362,8 +366,8 @@ impl LocalNode {
         .boxed()
     }
 
-    pub(crate) fn drainer(&self) -> drain::Drainer<'_> {
-        drain::Drainer::new(&self.raft, &self.context, &self.published, &self.peers)
+    pub(crate) fn drainer(&self) -> Drainer<'_> {
+        Drainer::new(&self.raft, &self.context, &self.published, &self.peers)
     }
 
     pub(crate) fn plane(&self) -> Option<Arc<PlaneHost>> {

@@ -9,7 +9,7 @@ use std::{
 };
 
 use rivven_cluster_client::{Client, ClientError};
-use rivven_cluster_controller::Lead;
+use rivven_cluster_partitions::Lead;
 use rivven_transport::Transport;
 use rivven_types::{PeerAddr, internal::lock};
 

@@ -1,9 +1,7 @@
 //! Asks the nodes for the sizes of their replicas. The sizes are fetched only on demand, when a placement decision or
 //! an operator needs them.
 
-pub(crate) mod cache;
-pub(crate) mod meter;
-pub(crate) mod wire;
+pub mod wire;
 
 use std::{collections::BTreeSet, sync::Mutex, time::Duration};
 
@@ -19,17 +17,18 @@ use self::wire::{AskUsage, Detail, MAX_PAGE_REPLICAS, Question};
 /// Maximum number of nodes that are asked at a time. Each node is asked for one page of sizes at a time.
 const MAX_AT_ONCE: usize = 64;
 
-/// Replica sizes that the nodes have reported, and the nodes that have not answered. A node is left out entirely if it
-/// runs an earlier release, or if its data plane reports no sizes.
+/// Replica sizes that the nodes have reported, and the nodes that have not answered. A node is left out entirely if its
+/// data plane reports no sizes.
 #[derive(Debug, Default)]
-pub(crate) struct Answers {
-    pub(crate) usage: Usage,
+pub struct Answers {
+    /// Sizes of the nodes and their replicas.
+    pub usage: Usage,
     /// Nodes that seem to be running, but have not answered in time.
-    pub(crate) silent: BTreeSet<NodeId>,
+    pub silent: BTreeSet<NodeId>,
 }
 
 /// Asks all running nodes for their sizes. `limit` is the timeout of each call.
-pub(crate) async fn ask(
+pub async fn ask(
     context: &Context,
     peers: &Peers,
     map: &PartitionMap,
@@ -55,6 +54,7 @@ pub(crate) async fn ask(
             let page = match answer {
                 Ok(Some(page)) => page,
                 Ok(None) => return,
+                // A node without a data plane does not serve the call.
                 Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => return,
                 Err(_) => {
                     answers.silent.insert(node);

@@ -2,7 +2,7 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use rivven_cluster_controller::{FailureCause, ReportError, duty};
+use rivven_cluster_partitions::{FailureCause, ReportError, duty};
 use rivven_cluster_runtime::status::Stage;
 use rivven_partition::TopicId;
 

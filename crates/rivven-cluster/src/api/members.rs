@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rivven_cluster_client::WriteError;
-use rivven_cluster_controller::{DrainStatus, drain};
+use rivven_cluster_drain::{self as drain, DrainStatus};
 use rivven_cluster_health::cluster_health;
 use rivven_cluster_runtime::{MembershipError, TransferError, members};
 use rivven_raft::{
@@ -61,8 +61,7 @@ impl Cluster {
                 .is_ok()
         {
             let drainer = self.0.drainer();
-            let partitions = self.partitions();
-            let is_drained = Box::pin(drainer.before_removal(&partitions, node)).await;
+            let is_drained = Box::pin(drainer.before_removal(node)).await;
             drained = is_drained.then_some(node);
         }
         let context = &self.0.context;
@@ -94,8 +93,7 @@ impl Cluster {
     pub async fn drain(&self, node: NodeId, wait: Duration) -> Result<DrainStatus, WriteError> {
         let survey = || cluster_health::impaired(&self.0.monitor, &self.0.reporter);
         let drainer = self.0.drainer();
-        let partitions = self.partitions();
-        drainer.drain(&partitions, node, wait, survey).await
+        drainer.drain(node, wait, survey).await
     }
 
     /// Lets a drained node lead again. The controller moves leaders back over time. Works on any node; does nothing if
@@ -104,7 +102,7 @@ impl Cluster {
     /// # Errors
     /// [`WriteError`]: the node does not exist, or no quorum answered.
     pub async fn resume(&self, node: NodeId) -> Result<(), WriteError> {
-        drain::resume(&self.partitions(), node).await
+        self.0.drainer().resume(node).await
     }
 
     /// Transfers Raft leadership to any other voter that is alive and not drained, and returns it. Works on any node.

@@ -1,7 +1,7 @@
 //! [`Cluster::shards`] and [`Cluster::call_owner`].
 
 use rivven_cluster_client::{OwnerMethod, Requester};
-use rivven_cluster_controller::{ShardOwner, Shards};
+use rivven_cluster_shards::{ShardOwner, Shards};
 use rivven_transport::{CallCtx, CallError};
 
 use crate::{Cluster, StartError};
@@ -20,9 +20,7 @@ impl Cluster {
         count: u32,
         owner: O,
     ) -> Result<Shards<O::Data>, StartError> {
-        self.0
-            .duties
-            .serve_shards(self.router(), self.kv(), name, count, owner)
+        self.0.shards.serve(self.router(), self.kv(), name, count, owner)
     }
 
     /// [`Requester::call_owner`] from this node, which need not serve the set.

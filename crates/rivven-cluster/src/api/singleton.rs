@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use rivven_cluster_client::LockError;
-use rivven_cluster_controller::{Singleton, SingletonRun, singleton};
+use rivven_cluster_singleton::{self as singleton, Singleton, SingletonRun};
 
 use crate::Cluster;
 

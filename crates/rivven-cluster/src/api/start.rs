@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use rivven_cluster_config::ClusterConfig;
-use rivven_cluster_controller::{
+use rivven_cluster_partitions::{
     data_plane::{AnyPlane, Driver},
     registration::DataPlaneKind,
 };
@@ -13,7 +13,7 @@ use rivven_cluster_runtime::{
 };
 
 use crate::{
-    Cluster, DataPlane, WeakCluster, data_plane::Erased, duties::MetadataOnly, node::LocalNode, released,
+    Cluster, DataPlane, WeakCluster, data_plane::Erased, duties::MetadataOnly, node::LocalNode, states,
 };
 
 /// Settings of a node beyond its configuration. From [`Cluster::builder`]; the crate `rivven-state` adds `state` to it.
@@ -135,10 +135,10 @@ impl<D: DataPlane> ClusterBuilder<D> {
         let plane = Arc::new(plane);
         let erased = D::HOLDS_DATA.then(|| Arc::new(Erased(Arc::clone(&plane))) as Arc<dyn AnyPlane>);
         let add_services = Box::new(|node: &Arc<LocalNode>| {
-            let parts = released::add_services(node)?;
+            let parts = states::add_services(node)?;
             Cluster(Arc::clone(node)).start_services(services)?;
             if node.hosted_states.get().is_none() {
-                released::state_locator::serve(&parts);
+                states::locator::serve(&parts);
             }
             Ok(())
         });

@@ -15,7 +15,7 @@ fn every_setting_is_documented() {
         let values = key.values;
         table += &format!("| `{name}` | {of} | `{default}` | {values} |\n");
     }
-    let documented = include_str!("../../../4-cluster/rivven-cluster-controller/src/settings.md");
+    let documented = include_str!("../../../4-cluster/rivven-cluster-partitions/src/settings.md");
     assert!(
         documented.ends_with(&table),
         "the table of src/settings.md must be:\n{table}"

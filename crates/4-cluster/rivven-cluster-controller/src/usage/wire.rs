@@ -5,48 +5,61 @@ use rivven_transport::methods;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of replicas in one page of sizes. After a full page, the caller asks for the next page.
-pub(crate) const MAX_PAGE_REPLICAS: usize = 4_096;
+pub const MAX_PAGE_REPLICAS: usize = 4_096;
 
 methods! {
     /// Returns a page of the receiver's replica sizes, or `None` if its data plane reports no sizes.
-    pub(crate) AskUsage = 0x0251, "cluster.usage", Client, 32 => 256 << 10, Question => Option<Page>;
+    pub AskUsage = 0x0251, "cluster.usage", Client, 32 => 256 << 10, Question => Option<Page>;
 }
 
 /// Selects which replicas an answer lists individually.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Detail {
+pub enum Detail {
+    /// No replica.
     Nothing,
     /// Replicas of those partitions that are being moved, or that have an out-of-sync replica.
     Unsettled,
+    /// Every replica.
     All,
 }
 
+/// Request for one page of sizes.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Question {
-    pub(crate) detail: Detail,
+pub struct Question {
+    /// Replicas to list.
+    pub detail: Detail,
     /// Last replica of the previous page.
-    pub(crate) after: Option<(TopicId, u32)>,
+    pub after: Option<(TopicId, u32)>,
 }
 
+/// Sizes of a node, and of some of its replicas.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Page {
-    pub(crate) bytes: u64,
-    pub(crate) fill_bytes_per_second: u64,
-    pub(crate) capacity_bytes: Option<u64>,
-    pub(crate) copy_bytes_per_second: Option<u64>,
+pub struct Page {
+    /// Size of all replicas.
+    pub bytes: u64,
+    /// Rate at which data is copied to replicas that are not in sync.
+    pub fill_bytes_per_second: u64,
+    /// Capacity of the storage, if it is known.
+    pub capacity_bytes: Option<u64>,
+    /// Limit of the copy rate, if there is one.
+    pub copy_bytes_per_second: Option<u64>,
     /// Sizes of replicas, in ascending order of keys.
-    pub(crate) replicas: Vec<Row>,
+    pub replicas: Vec<Row>,
 }
 
+/// Size and traffic of one replica.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Row {
-    pub(crate) key: (TopicId, u32),
-    pub(crate) bytes: u64,
-    pub(crate) bytes_per_second: u64,
+pub struct Row {
+    /// Topic and number of the partition.
+    pub key: (TopicId, u32),
+    /// Size of its data.
+    pub bytes: u64,
+    /// Rate of its writes.
+    pub bytes_per_second: u64,
 }
 
 impl Page {
-    pub(crate) fn node_usage(&self) -> NodeUsage {
+    pub(super) fn node_usage(&self) -> NodeUsage {
         let mut usage = NodeUsage::default();
         usage.bytes = self.bytes;
         usage.fill_bytes_per_second = self.fill_bytes_per_second;

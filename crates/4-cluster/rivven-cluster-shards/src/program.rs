@@ -1,0 +1,74 @@
+//! [`ShardOwner`] and [`Shard`]: what a program implements to own shards, and what it gets for each.
+
+use std::{error::Error, sync::Arc};
+
+use rivven_cluster_client::Lapsed;
+use rivven_cluster_partitions::Lead;
+
+/// Program's side of a set of shards: it is told when its node gains and loses one.
+pub trait ShardOwner: Send + Sync + 'static {
+    /// What the program keeps for each shard that it owns, such as a cache. The handlers of calls get it.
+    type Data: Send + Sync + 'static;
+
+    /// Prepares a shard that this node has gained. The previous owner has stopped, and calls wait.
+    ///
+    /// Nothing is copied from the previous owner, so load what you need from a store. The future is dropped if the shard
+    /// moves on meanwhile.
+    ///
+    /// # Errors
+    /// The node tries again after a pause that grows from 0.1 s to 10 s, and shows the error in its status.
+    fn gain(
+        &self,
+        shard: Shard,
+    ) -> impl Future<Output = Result<Self::Data, Box<dyn Error + Send + Sync>>> + Send;
+
+    /// Closes a shard after its last call. In a planned move, the next owner waits for this, up to a minute.
+    ///
+    /// A node that was cut off learns of the loss only afterwards, and one that crashes never does. So store what you
+    /// acknowledge before you answer, and use this method only to free resources or to save what you can do without.
+    fn lose(&self, _data: Arc<Self::Data>) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
+}
+
+/// A function stands for [`ShardOwner::gain`]. Its data is dropped after the loss.
+impl<F, Fut, D> ShardOwner for F
+where
+    F: Fn(Shard) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Result<D, Box<dyn Error + Send + Sync>>> + Send,
+    D: Send + Sync + 'static,
+{
+    type Data = D;
+
+    fn gain(&self, shard: Shard) -> impl Future<Output = Fut::Output> + Send {
+        self(shard)
+    }
+}
+
+/// Ownership of one shard, from its gain to its loss. Clones refer to the same ownership.
+#[derive(Clone, Debug)]
+pub struct Shard(pub(super) Lead);
+
+impl Shard {
+    /// Number of the shard, from 0.
+    #[must_use]
+    pub fn number(&self) -> u32 {
+        self.0.replica().partition
+    }
+
+    /// Fencing token: higher than that of every earlier owner of this shard. Send it with each request to a protected
+    /// resource, which must refuse lower ones than it has seen.
+    #[must_use]
+    pub fn token(&self) -> u64 {
+        self.0.epoch().0
+    }
+
+    /// Checks that no other node can own the shard now. Needs no message. The node does this before and after each call,
+    /// so only work in the background needs it.
+    ///
+    /// # Errors
+    /// As [`Lead::check`].
+    pub fn check(&self) -> Result<(), Lapsed> {
+        self.0.check().map(drop)
+    }
+}
