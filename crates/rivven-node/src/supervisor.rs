@@ -78,26 +78,26 @@ fn status(cluster: &Cluster) -> String {
 }
 
 /// Sends one datagram. A socket name that begins with `@` is in the abstract namespace of Linux.
-#[cfg(unix)]
 fn send(socket: &OsString, message: &str) -> io::Result<()> {
-    use std::os::unix::net::UnixDatagram;
+    cfg_select! {
+        unix => {
+            let sender = std::os::unix::net::UnixDatagram::unbound()?;
+            // A full queue of the manager must not stop the node.
+            sender.set_nonblocking(true)?;
+            #[cfg(target_os = "linux")]
+            if let Some(name) = socket.as_encoded_bytes().strip_prefix(b"@") {
+                use std::os::{linux::net::SocketAddrExt as _, unix::net::SocketAddr};
 
-    let sender = UnixDatagram::unbound()?;
-    // A full queue of the manager must not stop the node.
-    sender.set_nonblocking(true)?;
-    #[cfg(target_os = "linux")]
-    if let Some(name) = socket.as_encoded_bytes().strip_prefix(b"@") {
-        use std::os::{linux::net::SocketAddrExt as _, unix::net::SocketAddr};
-
-        let address = SocketAddr::from_abstract_name(name)?;
-        return sender.send_to_addr(message.as_bytes(), &address).map(drop);
+                let address = SocketAddr::from_abstract_name(name)?;
+                return sender.send_to_addr(message.as_bytes(), &address).map(drop);
+            }
+            sender.send_to(message.as_bytes(), socket).map(drop)
+        }
+        _ => {
+            let _ = (socket, message);
+            Ok(())
+        }
     }
-    sender.send_to(message.as_bytes(), socket).map(drop)
-}
-
-#[cfg(not(unix))]
-fn send(_: &OsString, _: &str) -> io::Result<()> {
-    Ok(())
 }
 
 #[cfg(all(test, target_os = "linux"))]

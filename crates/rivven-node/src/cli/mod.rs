@@ -238,14 +238,21 @@ enum ConfigCommand {
 /// Exit code after the reader closed standard output, as `head` does: 128 + 13, as after SIGPIPE.
 const OUTPUT_CLOSED: u8 = 141;
 
+/// Tree of all commands, with their arguments, help texts and examples.
+#[doc(hidden)]
+#[must_use]
+pub fn command() -> clap::Command {
+    help::explained(Cli::command())
+}
+
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     #[cfg(unix)]
     if let Some(code) = lock::run_if_keeper() {
         return code;
     }
-    let command = typed::with_checked_paths(help::explained(Cli::command()));
-    let parsed = typed::with_negative_numbers(command).try_get_matches();
+    let parser = typed::with_negative_numbers(typed::with_checked_paths(command()));
+    let parsed = parser.try_get_matches();
     match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => {
             let mut out = Output::stdout(cli.output);
@@ -293,8 +300,7 @@ fn run_command(command: Command, out: &mut Output) -> Result<(), Failure> {
         Command::Election(args) => lock::election(&args, out),
         Command::Completions { shell } => {
             let mut script = Vec::new();
-            let mut command = help::explained(Cli::command());
-            clap_complete::generate(shell, &mut command, "rivven-node", &mut script);
+            clap_complete::generate(shell, &mut self::command(), "rivven-node", &mut script);
             out.value(&script);
             Ok(())
         }

@@ -50,7 +50,7 @@ pub(crate) fn run(args: &RunArgs, out: &mut Output) -> Result<(), Failure> {
             config::show(&loaded, out);
             return Ok(());
         }
-        let replace_filter = log::start_with(args.log_format, loaded.log.as_deref())?;
+        let replace_filter = log::start(args.log_format, loaded.log.as_deref())?;
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
         if let Err(error) = arenas {
             warn!(%error, "threads may use up RLIMIT_AS; start the node with MALLOC_ARENA_MAX=2");

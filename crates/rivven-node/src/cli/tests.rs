@@ -40,7 +40,7 @@ fn every_example_is_a_valid_command() {
                 words
             });
             let words = std::iter::once("rivven-node").chain(pieces);
-            let parsed = help::explained(Cli::command()).try_get_matches_from(words);
+            let parsed = super::command().try_get_matches_from(words);
             assert!(parsed.is_ok(), "{example}: {}", parsed.unwrap_err());
             assert!(example.starts_with(path), "{example} is no example of {path}");
         }
@@ -49,7 +49,7 @@ fn every_example_is_a_valid_command() {
 
 #[test]
 fn the_help_lists_every_command_once() {
-    let text = help::explained(Cli::command()).render_help().to_string();
+    let text = super::command().render_help().to_string();
     for inner in Cli::command().get_subcommands() {
         let line = format!("\n  {} ", inner.get_name());
         assert_eq!(text.matches(&line).count(), 1, "{}: {text}", inner.get_name());
@@ -58,7 +58,7 @@ fn the_help_lists_every_command_once() {
 
 #[test]
 fn every_command_stands_under_a_task() {
-    let help = help::explained(Cli::command()).render_help().to_string();
+    let help = super::command().render_help().to_string();
     assert!(!help.contains("\nMore:"), "{help}");
 }
 

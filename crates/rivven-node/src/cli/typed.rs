@@ -11,7 +11,7 @@ use clap::{
     Command,
     builder::{PathBufValueParser, TypedValueParser as _, ValueParser},
 };
-use encoding_rs::{Encoding, UTF_8};
+use encoding_rs::UTF_8;
 use rivven_cluster::configuration::check_expanded;
 
 /// Lets every argument of `command` and its subcommands take a negative number, which would otherwise be a flag.
@@ -45,7 +45,7 @@ pub(crate) fn asks_for_json(args: impl Iterator<Item = OsString>) -> bool {
     let is_joined = |arg| ["-ojson", "-o=json", "--output=json"].contains(arg);
     args.iter().any(is_joined)
         || args
-            .windows(2)
+            .array_windows()
             .any(|pair| matches!(pair, ["-o" | "--output", "json"]))
 }
 
@@ -56,20 +56,19 @@ pub(crate) fn trimmed<T: FromStr<Err: Display>>(text: &str) -> Result<T, String>
 
 /// Reads text in UTF-8, or in UTF-16 after a byte-order mark. Every line ending becomes `\n`.
 ///
-/// Fails if there are more than `limit` bytes, and never replaces a character.
+/// Fails if there are more than `limit` bytes or a zero character, and never replaces a character.
 pub(crate) fn read_text(input: impl Read, limit: u64) -> io::Result<String> {
     let invalid = |cause: String| io::Error::new(io::ErrorKind::InvalidData, cause);
     let mut bytes = Vec::new();
     if input.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
         return Err(invalid(format!("it is longer than {limit} bytes")));
     }
-    let (encoding, mark) = Encoding::for_bom(&bytes).unwrap_or((UTF_8, 0));
-    let text =
-        encoding.decode_without_bom_handling_and_without_replacement(bytes.get(mark..).unwrap_or_default());
-    // UTF-16 without a byte-order mark is often valid UTF-8, with a zero in every other byte.
-    let text = text.filter(|text| !text.contains('\0'));
-    let text =
-        text.ok_or_else(|| invalid("it is not text in UTF-8, or in UTF-16 with a byte-order mark".into()))?;
+    let (text, _, is_malformed) = UTF_8.decode(&bytes);
+    if is_malformed || text.contains('\0') {
+        return Err(invalid(
+            "it is not text in UTF-8, or in UTF-16 with a byte-order mark".into(),
+        ));
+    }
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 

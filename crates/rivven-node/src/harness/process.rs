@@ -19,9 +19,6 @@ use nix::{
 };
 use rivven_admin::AdminToken;
 use rivven_cluster::NodeId;
-#[cfg(not(unix))]
-use std::sync::PoisonError;
-
 use tokio::time::Instant;
 
 use super::Machine;
@@ -246,24 +243,20 @@ impl NodeProcess {
         std::fs::read(&self.spec.log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    /// Sends SIGTERM without waiting.
-    #[cfg(unix)]
+    /// Asks the process to stop in order, without waiting: with SIGTERM on Unix, and elsewhere by closing its standard
+    /// input.
     pub fn signal_stop(&self) -> anyhow::Result<()> {
-        self.signal(Signal::SIGTERM)
-    }
-
-    /// Closes the standard input of the process, which then stops in order, without waiting.
-    #[cfg(not(unix))]
-    pub fn signal_stop(&self) -> anyhow::Result<()> {
-        let running = self.running.as_ref().context("the node does not run")?;
-        drop(
-            running
-                .stdin
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take(),
-        );
-        Ok(())
+        cfg_select! {
+            unix => {
+                self.signal(Signal::SIGTERM)
+            }
+            _ => {
+                let running = self.running.as_ref().context("the node does not run")?;
+                let stdin = running.stdin.lock();
+                drop(stdin.unwrap_or_else(std::sync::PoisonError::into_inner).take());
+                Ok(())
+            }
+        }
     }
 
     /// Suspends the process with SIGSTOP, like a suspended machine. [`Self::resume`] continues it.

@@ -223,10 +223,10 @@ impl ServerArgs {
     /// with `--dev` on this machine, which must answer within `timeout`.
     ///
     /// That node is found as by the commands that use HTTP: the node at [`LOCAL_ADMIN`] names its token file. The
-    /// certificate is beside that file, in the first of `dirs` that exists. A node without `--dev` issues none.
+    /// certificate is beside that file, in the directory that `dev_dir` returns. A node without `--dev` issues none.
     pub(crate) async fn config_or_dev(
         mut self,
-        dirs: &[fn(&Path) -> PathBuf],
+        dev_dir: fn(&Path) -> PathBuf,
         timeout: Duration,
     ) -> Result<ClientConfig, Failure> {
         if let Some(config) = self.config()? {
@@ -235,8 +235,7 @@ impl ServerArgs {
         let local = AdminClient::new(LOCAL_ADMIN).with_timeout(timeout);
         let token_file = local.token_file().await.ok().flatten();
         let data_dir = token_file.as_deref().and_then(Path::parent);
-        let mut dirs = dirs.iter().filter_map(|dir| data_dir.map(dir));
-        self.tls_dir = dirs.find(|dir| dir.is_dir());
+        self.tls_dir = data_dir.map(dev_dir).filter(|dir| dir.is_dir());
         self.config()?.ok_or_else(|| {
             let message = format!(
                 "no certificate is named, and no node that this user has started with --dev is ready at \

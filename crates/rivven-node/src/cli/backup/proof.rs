@@ -81,8 +81,10 @@ impl ProofArgs {
         if self.origin.ca.is_some() {
             return Ok(self.origin.clone());
         }
-        let dev_dirs = [dev::admin_dir, dev::client_dir];
-        let config = connection.server().config_or_dev(&dev_dirs, connection.timeout);
+
+        let config = connection
+            .server()
+            .config_or_dev(dev::admin_dir, connection.timeout);
         match block_on(Box::pin(config)) {
             Ok(config) => Ok(OriginArgs {
                 ca: Some(config.tls_dir),

@@ -238,12 +238,7 @@ async fn open_keys(connection: &ConnectArgs) -> Result<SnapshotStream, Failure> 
         .client()
         .await?
         .with_timeout(SNAPSHOT_TIME);
-    let opened = match client.available_snapshot().await {
-        // The node is of a release before 0.1.5.
-        Err(error) if error.code() == "bad-parameter" => client.snapshot().await,
-        opened => opened,
-    };
-    Ok(match opened {
+    Ok(match client.available_snapshot().await {
         Err(error) if error.code() == "states-not-backed-up" => client.snapshot_without_states(false).await?,
         opened => opened?,
     })

@@ -16,7 +16,7 @@ use tracing::{info, warn};
 
 use crate::{
     cli::{
-        args::{LogFormat, RunArgs},
+        args::RunArgs,
         failure::Failure,
         output::Output,
         run::{config, log},
@@ -62,7 +62,7 @@ struct Checked {
 }
 
 pub(crate) fn run(args: RenewArgs, out: &mut Output) -> Result<(), Failure> {
-    log::start(LogFormat::Text)?;
+    log::start_for_command()?;
     let watches = args.watch;
     let certificate = NodeCertificate::of(args)?;
     if watches {

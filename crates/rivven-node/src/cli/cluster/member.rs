@@ -141,7 +141,7 @@ pub(crate) fn run(command: MemberCommand, out: &mut Output) -> Result<(), Failur
     let changed = block_on(async {
         let mut client = change.ask.client().await?.with_timeout(change.wait + ANSWER_TIME);
         let changed = match revokes {
-            true => client.remove_and_revoke(&ask).await.map_err(revocation_failed)?,
+            true => client.remove_and_revoke(&ask).await?,
             false => client.change_member(&ask).await.map_err(change_failed)?,
         };
         Ok(changed)
@@ -170,18 +170,6 @@ fn change_failed(error: ClientError) -> Failure {
     }
 }
 
-/// Failure of a removal with a revocation.
-fn revocation_failed(error: ClientError) -> Failure {
-    match &error {
-        ClientError::Refused { body, .. } if body.code == "bad-parameter" => {
-            let message = "the asked node runs an earlier release, which does not remove and revoke in one step; upgrade \
-                           it, or ask another node";
-            Failure::runtime("bad-parameter", message)
-        }
-        _ => error.into(),
-    }
-}
-
 fn not_revoked(node: NodeId) -> Failure {
     let message = format!(
         "node {node} is not removed yet, so its certificates are still valid; repeat this command, which then revokes them"
@@ -193,7 +181,7 @@ fn show_members(ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
     let is_wide = out.is_wide();
     let (view, certificates) = ask.ask(async |client| {
         let view = client.membership().await?;
-        // Releases without this request have no certificates to show.
+        // The members are shown even if their certificates cannot be read.
         let certificates = match is_wide {
             true => client.certificates().await.ok(),
             false => None,

@@ -43,7 +43,7 @@ pub(crate) fn run(command: QuotaCommand, out: &mut Output) -> Result<(), Failure
     out.line(if in_force {
         "to change a quota: rivven-node settings set client-keys NUMBER"
     } else {
-        "quotas do not apply yet: upgrade every member, then run rivven-node feature finalize rivven 4"
+        "quotas do not apply yet: `rivven-node feature list` shows what the cluster waits for"
     });
     Ok(())
 }

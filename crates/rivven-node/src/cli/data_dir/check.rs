@@ -5,10 +5,10 @@ use std::path::Path;
 use rivven_cluster::offline::{self, DirCheck};
 use rivven_state::{FileCheck, check_files};
 
-use crate::cli::{args::LogFormat, failure::Failure, output::Output, run::log};
+use crate::cli::{failure::Failure, output::Output, run::log};
 
 pub(crate) fn run(data_dir: &Path, out: &mut Output) -> Result<(), Failure> {
-    log::start(LogFormat::Text)?;
+    log::start_for_command()?;
     let _root_files = super::owner::become_owner(data_dir)?;
     let DirCheck {
         log,

@@ -3,10 +3,14 @@
 #[cfg(unix)]
 mod unix;
 
-#[cfg(not(unix))]
-pub(crate) use self::other::{Handover, become_owner};
-#[cfg(unix)]
-pub(crate) use self::unix::{Handover, become_owner};
+cfg_select! {
+    unix => {
+        pub(crate) use self::unix::{Handover, become_owner};
+    }
+    _ => {
+        pub(crate) use self::other::{Handover, become_owner};
+    }
+}
 
 /// Outside Unix, new files inherit the access of their directory.
 #[cfg(not(unix))]

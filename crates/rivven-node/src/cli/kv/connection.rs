@@ -78,7 +78,7 @@ pub(super) async fn write_once<T>(
 pub(crate) async fn connect(connection: &ConnectArgs) -> Result<Client, Failure> {
     let config = connection
         .server()
-        .config_or_dev(&[dev::client_dir], connection.timeout)
+        .config_or_dev(dev::client_dir, connection.timeout)
         .await?;
     connect_with(config, connection).await
 }

@@ -18,8 +18,7 @@ use crate::{
     client::{AdminClient, ClientError},
 };
 
-/// Time that the asked node waits before each answer, so that progress is shown. Long enough for it to move Raft
-/// leadership away from a node of an earlier release, which does not do so itself.
+/// Time that the asked node waits before each answer, so that progress is shown.
 const STEP: Duration = Duration::from_secs(3);
 
 /// Time limit of an answer, in addition to [`STEP`].

@@ -119,12 +119,16 @@ fn copy_if_stream(
 
 /// Whether `file` is a named pipe, as in `<(gunzip < backup.gz)`.
 fn is_pipe(file: &Path) -> bool {
-    #[cfg(unix)]
-    return file
-        .metadata()
-        .is_ok_and(|found| std::os::unix::fs::FileTypeExt::is_fifo(&found.file_type()));
-    #[cfg(not(unix))]
-    return file.starts_with(r"\\.\pipe");
+    cfg_select! {
+        unix => {
+            use std::os::unix::fs::FileTypeExt as _;
+
+            file.metadata().is_ok_and(|found| found.file_type().is_fifo())
+        }
+        _ => {
+            file.starts_with(r"\\.\pipe")
+        }
+    }
 }
 
 /// Creates a file in the directory for temporary files.

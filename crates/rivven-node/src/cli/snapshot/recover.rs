@@ -7,7 +7,7 @@ use rivven_cluster::offline::{self, RecoveryPlan};
 
 use super::{describe_member, member_bodies};
 use crate::cli::{
-    args::{LogFormat, RunArgs},
+    args::RunArgs,
     failure::Failure,
     output::Output,
     run::{config, log},
@@ -45,7 +45,7 @@ pub(crate) struct RecoverArgs {
 }
 
 pub(crate) fn run(args: RecoverArgs, out: &mut Output) -> Result<(), Failure> {
-    log::start(LogFormat::Text)?;
+    log::start_for_command()?;
     let load = |path| {
         config::load(&RunArgs {
             config: Some(path),

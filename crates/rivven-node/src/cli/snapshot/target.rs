@@ -9,7 +9,7 @@ use rivven_cluster::{
 };
 
 use crate::cli::{
-    args::{LogFormat, RunArgs, origin::OriginArgs},
+    args::{RunArgs, origin::OriginArgs},
     data_dir::owner::Handover,
     failure::Failure,
     output::Output,
@@ -29,7 +29,7 @@ impl Target {
         data_dir: Option<PathBuf>,
         keeps_certificates: bool,
     ) -> Result<Self, Failure> {
-        log::start(LogFormat::Text)?;
+        log::start_for_command()?;
         let config = config::load(&RunArgs {
             config: Some(config),
             tls_dir,
@@ -128,7 +128,7 @@ fn advise_in_place(restored: &Restored, out: &mut Output) {
 pub(crate) fn origin_warning(signature: Option<&BackupSignature>) -> Option<&'static str> {
     match signature {
         None => Some(
-            "the backup has no signature, as earlier releases write them, so nothing proves who wrote it; trust its \
+            "the backup has no signature, so nothing proves who wrote it; trust its \
              content only as far as everybody who could write to the file",
         ),
         Some(signature) if !signature.is_trusted => Some(

@@ -59,7 +59,7 @@ fn backup_ages(health: &HealthBody) -> Vec<String> {
             .newest(kind)
             .and_then(|note| Some((note.taken_s?, note.node)))
     };
-    // Nodes of earlier releases write no notes.
+    // A node reports its own backup even if it could not write a note.
     let scheduled = health
         .nodes
         .iter()

@@ -68,11 +68,17 @@ fn every_command_in_a_finding_is_accepted() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut found = BTreeSet::new();
     commands(
-        &sources.join("rivven-cluster-health/src/cluster_health"),
+        &sources.join("4-cluster/rivven-cluster-health/src/cluster_health"),
         &mut found,
     );
-    commands(&sources.join("rivven-cluster-runtime/src/catalogue"), &mut found);
-    commands(&sources.join("rivven-cluster-health/src/doctor"), &mut found);
+    commands(
+        &sources.join("4-cluster/rivven-cluster-runtime/src/catalogue"),
+        &mut found,
+    );
+    commands(
+        &sources.join("4-cluster/rivven-cluster-health/src/doctor"),
+        &mut found,
+    );
     assert!(found.len() > 10, "{found:?}");
     for command in found {
         let parsed = Cli::try_parse_from(["rivven-node"].into_iter().chain(command.split(' ')));

@@ -13,6 +13,8 @@ use rivven_consumer::{ConsumeError, Consumer, ConsumerOptions, OutOfRange, Start
 use rivven_group::{Groups, PartitionId};
 use rivven_log::{LogClient, LogError, PartitionLog, Reader, Record};
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use tracing::Level;
+use tracing_subscriber::{filter::Targets, fmt, layer::SubscriberExt as _, util::SubscriberInitExt as _};
 
 use super::{
     place::{AT_ONCE, Place},
@@ -153,15 +155,16 @@ pub(crate) fn run(args: &ConsumeArgs, out: &mut Output) -> Result<(), Failure> {
 /// Sends the warnings that the consumer logs to standard error. Some events are reported only as such warnings, for
 /// example that the consumer has skipped records or has failed to leave its group.
 fn print_warnings() {
-    let logger = tracing_subscriber::fmt()
-        .with_env_filter(concat!("off,rivven_consumer=warn,", module_path!(), "=warn"))
+    let filter =
+        Targets::new().with_targets([("rivven_consumer", Level::WARN), (module_path!(), Level::WARN)]);
+    let lines = fmt::layer()
         .with_writer(std::io::stderr)
         .with_ansi(false)
         .with_target(false)
         .log_internal_errors(false)
         .without_time();
     // Ignore the error: a program that embeds these commands may already have installed a `tracing` subscriber.
-    let _ = logger.try_init();
+    let _ = tracing_subscriber::registry().with(filter).with(lines).try_init();
 }
 
 /// Refuses an `--until` offset that looks like a timestamp without its `@`. Such an offset lies beyond the end of every

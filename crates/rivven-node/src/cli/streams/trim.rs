@@ -48,8 +48,10 @@ struct Untrimmed {
 pub(crate) fn run(args: &TrimArgs, out: &mut Output) -> Result<(), Failure> {
     let results = block_on(async {
         let server = args.connection.server();
-        let dev_dirs = [dev::admin_dir, dev::client_dir];
-        let config = server.config_or_dev(&dev_dirs, args.connection.timeout).await?;
+
+        let config = server
+            .config_or_dev(dev::admin_dir, args.connection.timeout)
+            .await?;
         let client = connect_with(config, &args.connection).await?;
         args.connection.announce();
         let trimmed = Box::pin(trim(

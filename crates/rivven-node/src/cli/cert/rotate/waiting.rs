@@ -170,8 +170,7 @@ fn member(
 fn silent(rotation: &Rotation, holder: &Holder, code: &str) -> (&'static str, String) {
     let copy = copy(rotation, holder);
     if code == "unknown-method" {
-        let todo = format!("upgrade it, or {copy}, and use --force");
-        return ("runs an earlier release", todo);
+        return ("is starting", "wait until it is ready".to_owned());
     }
     let remove = format!(
         "or remove it: rivven-node member remove {}",
@@ -220,7 +219,7 @@ fn users(rotation: &Rotation, survey: &Survey, directory: &[CertificateRecord]) 
         all.push(Waiting {
             holder: "clients".into(),
             state: "the cluster does not list their certificates yet".into(),
-            todo: "wait some seconds, or finalise the level: rivven-node feature finalize rivven 3".into(),
+            todo: "wait some seconds".into(),
             before: 3,
             is_member: false,
         });

@@ -58,7 +58,7 @@ fn require_confirmation(name: &str, change: &ChangeArgs) -> Result<(), Failure> 
         Ok(topic) => Ok(content(&topic)),
         // If the topic does not exist, do not ask for confirmation. The delete request will report the unknown topic.
         Err(error) if error.code() == "unknown-topic" => Ok(None),
-        Err(error) if error.code() == "unknown-path" => Ok(Some("may have records".to_owned())),
+
         Err(error) => Err(error),
     })?;
     let Some(content) = content else {

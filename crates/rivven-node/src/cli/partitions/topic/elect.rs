@@ -90,7 +90,7 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
         partitions.retain(|one| args.partition.is_none_or(|number| number == one.partition));
         found = partitions.len();
         if args.plan {
-            // A node of an earlier release knows no backups.
+            // The backups only add a hint to the plan.
             let notes = client
                 .health()
                 .await
@@ -212,13 +212,10 @@ async fn are_all_empty(client: &mut AdminClient, partitions: &[PartitionBody]) -
     Ok(true)
 }
 
-/// Positions of the replicas of a partition; none if the asked node is of an earlier release.
+/// Positions of the replicas of a partition.
 async fn positions(client: &mut AdminClient, of: &PartitionBody) -> Result<Vec<PositionBody>, ClientError> {
     let query = format!("topic={}&partition={}", percent_encoded(&of.topic), of.partition);
-    match client.call(endpoints::POSITIONS.query(query)).await {
-        Err(error) if error.code() == "unknown-path" => Ok(Vec::new()),
-        answer => Ok(answer?.replicas),
-    }
+    Ok(client.call(endpoints::POSITIONS.query(query)).await?.replicas)
 }
 
 /// Running replica to elect: the `wanted` one, or else the one with the greatest position. Among equals it is the first

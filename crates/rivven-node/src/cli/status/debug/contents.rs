@@ -32,9 +32,9 @@ impl Contents {
         let mut contents = Self::default();
         let status = answers.health.as_ref();
         let status = status.map(|health| health::text(health, &Output::for_file()));
-        contents.add("status.txt", status.map_err(cause));
+        contents.add("status.txt", status.map_err(ToString::to_string));
         let doctor = answers.doctor.as_ref().map(doctor::text);
-        contents.add("doctor.txt", doctor.map_err(cause));
+        contents.add("doctor.txt", doctor.map_err(ToString::to_string));
         contents.add("asked-node.json", json(&answers.status));
         contents.add_answer("health.json", &answers.health);
         contents.add_answer("doctor.json", &answers.doctor);
@@ -45,7 +45,7 @@ impl Contents {
         contents.add_answer("settings.json", &answers.settings);
         match answers.nodes {
             Ok(info) => info.nodes.into_iter().for_each(|node| contents.add_node(node)),
-            Err(error) => contents.add("nodes/", Err(cause(&error))),
+            Err(error) => contents.add("nodes/", Err(error.to_string())),
         }
         let missing = contents.missing_text();
         contents.files.push(("missing.txt".to_owned(), missing));
@@ -72,7 +72,7 @@ impl Contents {
     }
 
     fn add_answer(&mut self, path: &str, answer: &Result<impl Serialize, ClientError>) {
-        self.add(path, answer.as_ref().map_err(cause).and_then(json));
+        self.add(path, answer.as_ref().map_err(ToString::to_string).and_then(json));
     }
 
     fn add(&mut self, path: &str, text: Result<String, String>) {
@@ -94,13 +94,6 @@ fn json(value: &impl Serialize) -> Result<String, String> {
     serde_json::to_string_pretty(value).map_err(|error| error.to_string())
 }
 
-fn cause(error: &ClientError) -> String {
-    match error.code() {
-        "unknown-path" => "the asked node runs an earlier release; ask a node that is upgraded".to_owned(),
-        _ => error.to_string(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -108,12 +101,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_of_an_earlier_release_has_its_report_without_a_configuration() {
-        let node = json!({ "node_id": 2, "report": { "version": "0.1.0" }, "config_error": "too old" });
+    fn a_report_is_kept_if_the_configuration_is_missing() {
+        let node = json!({ "node_id": 2, "report": { "version": "0.1.5" }, "config_error": "no answer" });
         let mut contents = Contents::default();
         contents.add_node(serde_json::from_value(node).unwrap());
         let paths: Vec<&str> = contents.files.iter().map(|(path, _)| path.as_str()).collect();
         assert_eq!(paths, ["nodes/2/report.json", "nodes/2/version.txt"]);
-        assert_eq!(contents.missing_text(), "missing nodes/2/config.yaml: too old\n");
+        assert_eq!(
+            contents.missing_text(),
+            "missing nodes/2/config.yaml: no answer\n"
+        );
     }
 }

@@ -54,7 +54,7 @@ struct Outcome {
 }
 
 pub(super) fn run(args: &DeleteArgs, out: &mut Output) -> Result<(), Failure> {
-    // Delete a single group through its own endpoint, because nodes of earlier releases lack the bulk endpoint.
+    // A single group needs no dry run, and its result has the JSON of its own route.
     if let ([name], None, false) = (&args.names[..], &args.topic, args.plan) {
         let endpoint = endpoints::DELETE_GROUP.at(percent_encoded(name));
         let done = args.change.ask(async |client| client.call(endpoint).await)?;

@@ -4,6 +4,7 @@ use std::{io, path::PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
+use encoding_rs::UTF_8;
 use rivven_admin::RecordBody;
 use rivven_log::NewRecord;
 use tokio::sync::mpsc;
@@ -131,8 +132,12 @@ impl ProduceArgs {
     /// Converts one item of the input to a record. Also returns the record's partition, if the user has chosen one.
     pub(super) fn record_of(&self, mut line: Bytes) -> Result<(Option<u32>, NewRecord), String> {
         let (partition, mut record) = if self.json {
-            let json = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&line);
-            let body: RecordBody = serde_json::from_slice(json).map_err(|error| {
+            // Files that were concatenated have a byte-order mark each.
+            let (json, is_malformed) = UTF_8.decode_with_bom_removal(&line);
+            if is_malformed {
+                return Err("it is not UTF-8; save the input as UTF-8".to_owned());
+            }
+            let body: RecordBody = serde_json::from_str(&json).map_err(|error| {
                 format!("it is no record: {error}; write {{\"key\":\"ann\",\"value\":\"pizza\"}}")
             })?;
             (body.partition, body.into_record()?)

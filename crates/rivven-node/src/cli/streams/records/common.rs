@@ -88,11 +88,9 @@ impl Session {
         work: impl AsyncFnOnce(&mut Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         block_on(Box::pin(async {
-            // A node of an earlier release has only the certificate of a client.
-            let dev_dirs = [dev::admin_dir, dev::client_dir];
             let config = connection
                 .server()
-                .config_or_dev(&dev_dirs, connection.timeout)
+                .config_or_dev(dev::admin_dir, connection.timeout)
                 .await?;
             let signer = config.identity().ok();
             let client = connect_with(config, connection).await?;

@@ -26,7 +26,7 @@ use crate::cli::{
 /// A topic serves clients only once it is completely restored. If the restore is interrupted, repeat the command to
 /// continue.
 ///
-/// The command needs an operator certificate, and the cluster must have finalised feature level 8.
+/// The command needs an operator certificate.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RestoreArgs {
     /// Directory of the backups. For `records restore` also a file, or - for standard input.

@@ -90,7 +90,7 @@ fn each_holder_that_is_not_up_to_date_has_its_own_remedy() {
     let expected = [
         "node/1 … trusts the earlier … nothing",
         "node/2 … read-only … before step 2",
-        "node/3 … earlier release … --force",
+        "node/3 … is starting … wait",
         "node/4 … does not answer … member remove 4",
         "client/shop … earlier authority … HTTPS … ca/ca.pem before step 2",
         "token/grafana … HTTPS … ca/ca.pem before step 2",
