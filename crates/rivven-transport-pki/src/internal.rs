@@ -3,18 +3,13 @@
 pub use crate::{
     clock::WallClock,
     identity::{
-        credentials::TlsCredentials,
-        expiry::{AuthorityRecord, IdentityDetails},
-        holder::{principal_of, record_of},
+        expiry::AuthorityRecord,
+        holder::{record_of, rights_of},
         request::make,
         unchecked::unchecked,
         validity::validity,
-        watch::ReloadFiles,
     },
-    issuer::{
-        due::{attempt_at, now, remind},
-        issuance::JOINS_FROM,
-    },
-    join::{ledger::UNAVAILABLE, token::content::TokenContent},
+    issuer::due::{attempt_at, now, remind},
+    join::ledger::UNAVAILABLE,
     upkeep::spawn_upkeep,
 };

@@ -6,7 +6,7 @@
 //! still start.
 
 pub(crate) mod due;
-pub(crate) mod issuance;
+mod issuance;
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -170,7 +170,7 @@ impl Issuer {
         let issuer = Arc::new(self);
         if let Some(admission) = issuer.admission.clone() {
             let joining = Arc::clone(&issuer);
-            router.register::<Join, _, _>(move |_, asked| {
+            router.register::<Join, _, _>(move |caller, asked| {
                 let issuer = Arc::clone(&joining);
                 let admission = admission.clone();
                 async move {
@@ -178,8 +178,14 @@ impl Issuer {
                     let answer = admission.admit(&issuer.authority, life, &asked).await;
                     let token = TokenId::of(issuer.authority.cluster(), &asked.secret);
                     let issued = answer.as_ref().map(|answer| &*answer.certificate);
-                    let asked = (Subject::Node(asked.node), Some(token));
-                    issuance::report(issuer.observer(), asked, issued);
+                    let from = caller.rights.sender().and_then(|sender| sender.address);
+                    issuance::report(
+                        issuer.observer(),
+                        Subject::Node(asked.node),
+                        Some(token),
+                        from,
+                        issued,
+                    );
                     answer
                 }
             });
@@ -208,7 +214,7 @@ impl Issuer {
         };
         let renewed = self.renew_for(node, subject.clone(), asked);
         let certificate = renewed.as_deref();
-        issuance::report(self.observer(), (subject, None), certificate);
+        issuance::report(self.observer(), subject, None, None, certificate);
         let certificate = renewed?;
         info!(node, "renewed a certificate");
         Ok(RenewResponse { certificate })

@@ -4,7 +4,7 @@ use rivven_transport_rpc::TaskGroup;
 use tokio::time::sleep;
 
 use crate::{
-    identity::{IdentityWatch, RELOAD_INTERVAL, watch::ReloadFiles as _},
+    identity::{IdentityWatch, RELOAD_INTERVAL},
     issuer::due::remind,
 };
 

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use self::deadline::after;
 use crate::{
     PeerIdentity, TraceContext,
-    identity::Role,
+    identity::{Rights, Role},
     method::rejection::{MALFORMED_RESPONSE, MAYBE_EXECUTED, RESPONSE_TOO_LARGE, Rejection},
 };
 
@@ -65,7 +65,7 @@ impl CallCtx {
     }
 }
 
-/// Caller of a method, with the deadline and trace context of the call.
+/// Caller of a method, with its rights, and the deadline and trace context of the call.
 #[derive(Clone, Debug)]
 pub struct Caller {
     /// Identity of the peer, from its certificate and hello.
@@ -74,6 +74,9 @@ pub struct Caller {
     /// without a certificate, which may call [`Method::WITHOUT_CERTIFICATE`](crate::Method::WITHOUT_CERTIFICATE)
     /// only.
     pub role: Option<Role>,
+    /// Permissions of the caller, from its certificate. Members, calls of a process to itself, and all endpoints of an
+    /// in-process network have [`Rights::MEMBER`].
+    pub rights: Rights,
     /// Time at which the caller stops waiting.
     pub deadline: Instant,
     /// Trace context of the caller, if it sent one.

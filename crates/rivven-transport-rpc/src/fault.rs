@@ -29,7 +29,7 @@ use crate::{
     AddressAnswer, CallCtx, CallError, LinkEstimate, LocalIdentity, MethodSpec, Network, Outcome,
     PeerIdentity, PeerStatus, TaskGroup, TransferPipe, TransferSpec, Transport,
     identity::{PresentedCertificate, Revocations},
-    network::{TransportParts as _, link_fault::LinkFault},
+    network::link_fault::LinkFault,
 };
 
 /// Interval at which a blocked frame of a transfer checks whether the cut has ended.

@@ -6,12 +6,10 @@ pub use crate::{
         failures,
         limits::{CallLimits, Waiting},
     },
-    identity::access::InCertificate,
     limits::{IDLE_TIMEOUT, MAX_IN_FLIGHT, MAX_WAITING, keyed::KeyedLimits, pause::PauseLimit},
     method::max_frame,
     metrics::{CallMetrics, CallSide, MAX_LABELLED_PEERS, OpenMetrics, SealMetrics, events::Dialler},
-    network::{TransportParts, tls::AcceptTls},
-    router::Dispatch,
+    network::tls::AcceptTls,
     stream::{
         frame::Frame,
         pipe::{ChunkWriter, transfer_pipe},
@@ -19,7 +17,6 @@ pub use crate::{
     },
     task::{
         clock::{now_s, simulate as simulate_clock, unix_ms},
-        lifecycle::Phases,
         logger::forward_to_program,
         ticks::Ticks,
     },

@@ -302,10 +302,12 @@ impl Transport {
         request: &M::Request,
         ctx: CallCtx,
     ) -> impl Future<Output = Result<M::Response, CallError>> {
-        self.call_typed::<M>(to, None, request, ctx)
+        self.call_leader_of::<M>(to, None, request, ctx)
     }
 
-    async fn call_typed<M: Method>(
+    /// Like [`Self::call`]. With a `partition`, the node refuses the call of a program unless it leads that partition.
+    #[doc(hidden)]
+    pub async fn call_leader_of<M: Method>(
         &self,
         to: NodeId,
         partition: Option<CalledPartition>,
@@ -445,12 +447,6 @@ impl Transport {
         self.link(node).map_or(base, |link| link.answer_timeout(base))
     }
 
-    /// Former name of [`Self::answer_timeout`].
-    #[must_use]
-    pub fn patience(&self, node: NodeId, base: Duration) -> Duration {
-        self.answer_timeout(node, base)
-    }
-
     /// See [`Network::peer`].
     #[must_use]
     pub fn peer(&self, node: NodeId) -> Option<PeerIdentity> {
@@ -511,69 +507,42 @@ impl Transport {
 }
 
 /// Parts of a [`Transport`] that only the crates of this workspace use.
-pub trait TransportParts {
-    /// Like [`Transport::call`]. With a `partition`, the node refuses the call of a program unless it leads that partition.
-    fn call_leader_of<M: Method>(
-        &self,
-        to: NodeId,
-        partition: Option<CalledPartition>,
-        request: &M::Request,
-        ctx: CallCtx,
-    ) -> impl Future<Output = Result<M::Response, CallError>> + Send;
-
+impl Transport {
     /// Common times for the periodic checks of the node that uses this transport.
-    fn ticks(&self) -> Ticks;
-
-    /// Limit of the pauses of the client that uses this transport.
-    fn pause_limit(&self) -> &PauseLimit;
-
-    /// Makes this handle share the limit that its network obeys.
-    #[must_use]
-    fn with_pause_limit(self, pause_limit: PauseLimit) -> Self;
-
-    /// Network behind this handle.
-    fn network(&self) -> &dyn Network;
-
-    /// Time at which `node` last answered a call of the class `Control`.
-    fn last_answer(&self, node: NodeId) -> Option<Instant>;
-
-    /// Handles for a further instance of a service on the same connections, with the same checks of peers. They add
-    /// `id_offset` to the ids of its methods and transfers, and serve these to nodes only.
-    fn shifted(&self, router: &Router, id_offset: u16) -> (Transport, Router);
-}
-
-impl TransportParts for Transport {
-    fn call_leader_of<M: Method>(
-        &self,
-        to: NodeId,
-        partition: Option<CalledPartition>,
-        request: &M::Request,
-        ctx: CallCtx,
-    ) -> impl Future<Output = Result<M::Response, CallError>> + Send {
-        self.call_typed::<M>(to, partition, request, ctx)
-    }
-
-    fn ticks(&self) -> Ticks {
+    #[doc(hidden)]
+    pub fn ticks(&self) -> Ticks {
         self.ticks
     }
 
-    fn pause_limit(&self) -> &PauseLimit {
+    /// Limit of the pauses of the client that uses this transport.
+    #[doc(hidden)]
+    pub fn pause_limit(&self) -> &PauseLimit {
         &self.pause_limit
     }
 
-    fn with_pause_limit(self, pause_limit: PauseLimit) -> Self {
+    /// Makes this handle share the limit that its network obeys.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_pause_limit(self, pause_limit: PauseLimit) -> Self {
         Self { pause_limit, ..self }
     }
 
-    fn network(&self) -> &dyn Network {
+    /// Network behind this handle.
+    #[doc(hidden)]
+    pub fn network(&self) -> &dyn Network {
         &*self.network
     }
 
-    fn last_answer(&self, node: NodeId) -> Option<Instant> {
+    /// Time at which `node` last answered a call of the class `Control`.
+    #[doc(hidden)]
+    pub fn last_answer(&self, node: NodeId) -> Option<Instant> {
         lock(&self.answers).get(&node).copied()
     }
 
-    fn shifted(&self, router: &Router, id_offset: u16) -> (Transport, Router) {
+    /// Handles for a further instance of a service on the same connections, with the same checks of peers. They add
+    /// `id_offset` to the ids of its methods and transfers, and serve these to nodes only.
+    #[doc(hidden)]
+    pub fn shifted(&self, router: &Router, id_offset: u16) -> (Transport, Router) {
         let transport = Self {
             claims: Claims::default(),
             id_offset,

@@ -87,10 +87,4 @@ impl LinkEstimate {
     pub const fn answer_timeout(&self, base: Duration) -> Duration {
         base.saturating_add(self.round_trip.saturating_mul(Self::ROUND_TRIPS))
     }
-
-    /// Former name of [`Self::answer_timeout`].
-    #[must_use]
-    pub const fn patience(&self, base: Duration) -> Duration {
-        self.answer_timeout(base)
-    }
 }

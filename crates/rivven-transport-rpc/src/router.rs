@@ -2,45 +2,37 @@
 
 pub mod admission;
 pub(crate) mod claim;
+mod dispatch;
 mod program_calls;
 pub(crate) mod refused;
 
 use std::{
     collections::BTreeMap,
     fmt,
-    future::{Future, ready},
-    net::SocketAddr,
-    panic::AssertUnwindSafe,
-    pin::Pin,
+    future::ready,
     sync::{Arc, OnceLock},
-    task::{self, Context, Poll},
 };
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use futures_util::{FutureExt, future::BoxFuture};
-use tokio::time::timeout_at;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use tracing::error;
 
 use self::{
-    admission::{Admission, Cost, MemoryPermit},
+    admission::{Admission, Cost},
     claim::Claims,
     program_calls::{ProgramCalls, until_cut},
     refused::RefusalObserver,
 };
 use crate::{
-    CallError, Caller, Class, Lifecycle, Method, MethodSpec, Offered, PeerVerdict, Refused, Rejection,
-    TaskGroup, Transfer, TransferPipe,
-    call::{check::CallerCheck, encode_answer, failures},
+    Caller, Lifecycle, Method, MethodSpec, Offered, PeerVerdict, Refused, Rejection, TaskGroup, Transfer,
+    call::{check::CallerCheck, encode_answer},
     decode,
-    identity::{Principal, Rights, Role, Roles},
+    identity::{Role, Roles},
     method::{CalledPartition, FIRST_PROGRAM_ID, declaration::refuse_ungranted, is_taken},
-    metrics::{CallInProgress, CallMetrics, CallSide, refused as count_refusal},
-    stream::{Handlers, TransferCheck},
+    metrics::{CallMetrics, CallSide},
+    stream::Handlers,
 };
-
-/// Rejection code: the role in the caller's certificate does not allow the method.
-const NOT_ALLOWED: &str = "role-not-allowed";
 
 /// Lowest id that no method of this project has.
 const FIRST_FREE_ID: u16 = 0x0800;
@@ -120,6 +112,9 @@ impl Router {
     /// If the caller's deadline passes, or the caller drops its future or loses its connection, the handler is dropped
     /// at its next `.await`. Set [`Method::RUNS_TO_END`] for a handler that must not stop halfway.
     ///
+    /// The router checks the method's [declaration](Method::DECLARATION) first. A handler that checks permissions
+    /// itself finds them in [`Caller::rights`].
+    ///
     /// The caller gets an error of the handler with an unknown outcome; see [`Rejection`].
     ///
     /// If a method of another name has the id already, that one stays and an error is logged. Calls of `M` then fail with
@@ -130,27 +125,16 @@ impl Router {
         F: Fn(Caller, M::Request) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<M::Response, Rejection>> + Send + 'static,
     {
-        self.register_with_rights::<M, _, _>(move |caller, _rights, request| handler(caller, request));
+        self.register_guarded::<M, _, _>(move |caller, request| handler(caller, request).map(Ok));
     }
 
-    /// Like [`Self::register`], for a handler that checks permissions itself: it also gets the rights of the sender. Declare
-    /// its method with [`checks_each_item`](admission::Declaration::checks_each_item).
-    pub fn register_with_rights<M, F, Fut>(&self, handler: F)
+    /// Like [`Self::register`], for the handler of a program behind a guard of the library. The outer error is the guard's:
+    /// it tells the caller that the handler has not begun, unless it is `maybe-executed`.
+    #[doc(hidden)]
+    pub fn register_guarded<M, F, Fut>(&self, handler: F)
     where
         M: Method,
-        F: Fn(Caller, Rights, M::Request) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = Result<M::Response, Rejection>> + Send + 'static,
-    {
-        self.insert_handler::<M, _, _>(move |caller, rights, request| {
-            handler(caller, rights, request).map(Ok)
-        });
-    }
-
-    /// Registers `handler`, whose outer error is a refusal by the library, and whose inner result is that of the method.
-    fn insert_handler<M, F, Fut>(&self, handler: F)
-    where
-        M: Method,
-        F: Fn(Caller, Rights, M::Request) -> Fut + Send + Sync + 'static,
+        F: Fn(Caller, M::Request) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Guarded<M::Response>> + Send + 'static,
     {
         let mut spec = MethodSpec::of::<M>();
@@ -176,18 +160,18 @@ impl Router {
                 let encode = move |response: Result<M::Response, Rejection>| {
                     encode_answer(spec.name, "", &response?, spec.max_response)
                 };
-                let rights = Rights::of_new_request();
-                let refusal = M::DECLARATION.and_then(|declaration| declaration.refusal(&request, &rights));
+                let refusal =
+                    M::DECLARATION.and_then(|declaration| declaration.refusal(&request, &caller.rights));
                 if let Some(refusal) = refusal {
                     return encode(refusal);
                 }
                 let Some(calls) = program_calls else {
-                    return encode(handler(caller, rights, request).await?);
+                    return encode(handler(caller, request).await?);
                 };
                 let work = calls.admit(spec.name, &caller, M::without_wait(&request).is_some())?;
                 // The handler may act before its future does, so it is called only after the last refusal.
                 let answer = async move {
-                    let result = handler(caller, rights, request).await?;
+                    let result = handler(caller, request).await?;
                     encode(result.map_err(Rejection::of_handler))
                 };
                 let answer = until_cut(work, answer.boxed());
@@ -213,27 +197,20 @@ impl Router {
     fn behind_grant(&self, name: &'static str, handler: Handler) -> Handler {
         let refusals = self.refusals.clone();
         Arc::new(move |caller: Caller, body: Bytes| -> Answer {
-            // A handler that calls its own node does so as that node, although its task still names the client.
-            if caller.role == Some(Role::Node) {
-                return handler(caller, body);
+            // Only methods with `Method::WITHOUT_CERTIFICATE` are reached without a role, and they are open to all.
+            let client = caller.rights.sender().filter(|_| caller.role.is_some());
+            if let Some(client) = client
+                && let Some(refusal) = refuse_ungranted(name, client)
+            {
+                refusals.report(Refused {
+                    who: Some(&client.name),
+                    from: client.address,
+                    method: Some(name),
+                    code: &refusal.code,
+                });
+                return Box::pin(ready(Err(refusal)));
             }
-            let refusals = refusals.clone();
-            let answer = handler(caller, body);
-            Box::pin(async move {
-                // The sender is known only once the answer is polled.
-                if let Some(sender) = Principal::current()
-                    && let Some(refusal) = refuse_ungranted(name, &sender)
-                {
-                    refusals.report(Refused {
-                        who: Some(&sender.name),
-                        from: sender.address,
-                        method: Some(name),
-                        code: &refusal.code,
-                    });
-                    return Err(refusal);
-                }
-                answer.await
-            })
+            handler(caller, body)
         })
     }
 
@@ -297,6 +274,22 @@ impl Router {
         self.refusals.set(Box::new(observe));
     }
 
+    /// Sets the check that this node leads the partition that a call names. It must not block. Only the first call has an
+    /// effect.
+    #[doc(hidden)]
+    pub fn check_leadership(
+        &self,
+        check: impl Fn(CalledPartition) -> Result<(), Rejection> + Send + Sync + 'static,
+    ) {
+        let _ = self.leader_check.set(Box::new(check));
+    }
+
+    /// Sets the group on which handlers with [`Method::RUNS_TO_END`] run once their callers have gone.
+    #[doc(hidden)]
+    pub fn run_abandoned_on(&self, tasks: TaskGroup) {
+        let _ = self.program_calls.tasks.set(tasks);
+    }
+
     /// Removes all handlers and the check of callers, so that their captured state can be dropped.
     pub fn clear(&self) {
         self.table.store(Arc::default());
@@ -330,41 +323,6 @@ impl Router {
     pub fn spec(&self, id: u16) -> Option<MethodSpec> {
         self.table.load().get(&id).map(|entry| entry.spec)
     }
-
-    /// Runs the handler of method `id`. Cancel safety: that of the handler.
-    ///
-    /// # Errors
-    /// Rejection of the handler, `unknown-method`, or `malformed-request`.
-    pub async fn dispatch(&self, caller: Caller, id: u16, body: Bytes) -> Result<Bytes, Rejection> {
-        self.begin(caller, id, body).await
-    }
-
-    /// Answer of the handler of `entry`, within the guards of its cost if a client waits for it.
-    fn admitted(&self, entry: &Entry, caller: Caller, body: Bytes) -> Answer {
-        let Some(cost) = entry.cost else {
-            return (entry.handler)(caller, body);
-        };
-        let admission = self.admission.clone();
-        let handler = Arc::clone(&entry.handler);
-        Box::pin(async move {
-            // The sender is known only once the answer is polled.
-            if Principal::current().is_none() && !admission::is_nested() {
-                return handler(caller, body).await;
-            }
-            let len = body.len();
-            let mut body = body;
-            let attempt = || {
-                // Only a read is attempted twice. Other requests are freed once they are decoded.
-                let body = match cost.is_read {
-                    true => body.clone(),
-                    false => std::mem::take(&mut body),
-                };
-                handler(caller.clone(), body).map(|answer| Ok::<_, Rejection>(((), answer?)))
-            };
-            let ((), answer) = admission.serve(cost, len, caller.deadline, attempt).await?;
-            Ok(answer)
-        })
-    }
 }
 
 /// Cost of a client's call of the method `spec`. Closes a method of this project to clients if it declares none.
@@ -385,293 +343,4 @@ fn cost_for_clients(spec: &mut MethodSpec, declared: Option<Cost>) -> Option<Cos
     );
     spec.roles = Roles::of(&members);
     None
-}
-
-/// Side of a [`Router`] that networks and the guards of a node use: it checks what arrives, and runs the handlers.
-pub trait Dispatch {
-    /// Like [`Router::register`], for the handler of a program behind a guard of the library. The outer error is the guard's:
-    /// it tells the caller that the handler has not begun, unless it is `maybe-executed`.
-    fn register_guarded<M, F, Fut>(&self, handler: F)
-    where
-        M: Method,
-        F: Fn(M::Request) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = Guarded<M::Response>> + Send + 'static;
-
-    /// Sets the check that this node leads the partition that a call names. It must not block. Only the first call has an
-    /// effect.
-    fn check_leadership(
-        &self,
-        check: impl Fn(CalledPartition) -> Result<(), Rejection> + Send + Sync + 'static,
-    );
-
-    /// Metrics of the calls that are served.
-    fn metrics(&self) -> &CallMetrics;
-
-    /// Whether the handler of method `id` may compute for long. The handlers of this project never do, and never block.
-    fn may_compute(&self, id: u16) -> bool;
-
-    /// Whether any registered method accepts callers with an expired certificate.
-    fn answers_expired(&self) -> bool;
-
-    /// Whether any registered method accepts callers without a certificate.
-    fn answers_uncertified(&self) -> bool;
-
-    /// Registered methods with [`Method::IS_ANSWERED_EARLY`].
-    fn early_methods(&self) -> Vec<MethodSpec>;
-
-    /// Reason to refuse a call of method `id` with `len` bytes before its body is read. `caller` is the caller's
-    /// role, and whether its certificate had expired when it connected.
-    fn refuse(&self, id: u16, class: Class, caller: (Role, bool), len: usize) -> Option<Rejection>;
-
-    /// Reason to refuse a call of method `id`, if the caller means another method. `name_hash` is
-    /// [`MethodSpec::name_hash`] of the caller's method.
-    fn refuse_namesake(&self, id: u16, name_hash: Option<u32>) -> Option<Rejection>;
-
-    /// Reason to refuse a call of method `id` that is meant for the leader of `partition`. `None` for a method that is not
-    /// served, so that its caller learns of that first.
-    fn refuse_as_non_leader(&self, id: u16, partition: Option<CalledPartition>) -> Option<Rejection>;
-
-    /// Sets the group on which handlers with [`Method::RUNS_TO_END`] run once their callers have gone.
-    fn run_abandoned_on(&self, tasks: TaskGroup);
-
-    /// Takes the memory for a request of `client` that has `len` bytes, before its body is read. The network keeps the
-    /// permit until the handler has ended.
-    ///
-    /// # Errors
-    /// `overloaded`: the client has its share of the memory.
-    fn take_request(
-        &self,
-        id: u16,
-        client: &Principal,
-        len: usize,
-    ) -> Result<Option<MemoryPermit>, Rejection>;
-
-    /// Reports a refusal, with the fields of [`Refused`], to the function of [`Router::observe_refusals`].
-    fn report_refusal(&self, who: Option<&str>, from: Option<SocketAddr>, method: Option<&str>, code: &str);
-
-    /// Counts a call of method `id` that was refused before its handler ran, with the label `class`. Also
-    /// [reports](Self::report_refusal) the refusal if the role of `client` does not allow the method.
-    fn record_refused_call(
-        &self,
-        id: u16,
-        class: &'static str,
-        client: Option<&Principal>,
-        rejection: &Rejection,
-    );
-
-    /// Prepares the execution of a handler. It starts with the first poll of the result.
-    fn begin(&self, caller: Caller, id: u16, body: Bytes) -> Handling;
-
-    /// Handles a call from this node to itself. As with a peer, a panic in the handler does not affect the
-    /// caller.
-    fn call_here(
-        &self,
-        caller: Caller,
-        method: MethodSpec,
-        body: Bytes,
-    ) -> impl Future<Output = Result<Bytes, CallError>> + Send;
-
-    /// Receives one transfer, from its announcement to the final frame of this end.
-    fn receive(
-        &self,
-        caller: Caller,
-        check: TransferCheck,
-        pipe: TransferPipe,
-    ) -> impl Future<Output = ()> + Send;
-}
-
-impl Dispatch for Router {
-    fn register_guarded<M, F, Fut>(&self, handler: F)
-    where
-        M: Method,
-        F: Fn(M::Request) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = Guarded<M::Response>> + Send + 'static,
-    {
-        self.insert_handler::<M, _, _>(move |_caller, _rights, request| handler(request));
-    }
-
-    fn check_leadership(
-        &self,
-        check: impl Fn(CalledPartition) -> Result<(), Rejection> + Send + Sync + 'static,
-    ) {
-        let _ = self.leader_check.set(Box::new(check));
-    }
-
-    fn metrics(&self) -> &CallMetrics {
-        &self.served
-    }
-
-    fn may_compute(&self, id: u16) -> bool {
-        id >= FIRST_FREE_ID
-    }
-
-    fn answers_expired(&self) -> bool {
-        self.table.load().values().any(|entry| entry.spec.after_expiry)
-    }
-
-    fn answers_uncertified(&self) -> bool {
-        self.table.load().values().any(|entry| entry.spec.strangers)
-    }
-
-    fn early_methods(&self) -> Vec<MethodSpec> {
-        let table = self.table.load();
-        let early = table.values().filter(|entry| entry.is_answered_early);
-        early.map(|entry| entry.spec).collect()
-    }
-
-    fn refuse(&self, id: u16, class: Class, (role, expired): (Role, bool), len: usize) -> Option<Rejection> {
-        let Some(spec) = self.spec(id) else {
-            return Some(unknown_method(id));
-        };
-        if spec.class != class {
-            let text = format!("{} is not of class {:?}", spec.name, class);
-            return Some(Rejection::new("wrong-class", text));
-        }
-        if !spec.roles.contains(role) {
-            let text = format!("{} may not be called by the role {}", spec.name, role);
-            return Some(Rejection::new(NOT_ALLOWED, text));
-        }
-        if expired && !spec.after_expiry {
-            let text = "the caller's certificate has expired; renew it, nothing else is answered until then";
-            return Some(Rejection::new("certificate-expired", text));
-        }
-        failures::refuse_len(&spec, len)
-    }
-
-    fn refuse_namesake(&self, id: u16, name_hash: Option<u32>) -> Option<Rejection> {
-        let name_hash = name_hash?;
-        let served = self.spec(id).filter(|spec| spec.name_hash() != Some(name_hash))?;
-        let message = format!(
-            "method {id:#06x} is `{}` here, and the call is of a method with another name; give each method its own id",
-            served.name
-        );
-        Some(Rejection::new("unknown-method", message))
-    }
-
-    fn refuse_as_non_leader(&self, id: u16, partition: Option<CalledPartition>) -> Option<Rejection> {
-        let partition = partition.filter(|_| self.table.load().contains_key(&id))?;
-        self.leader_check.get()?(partition).err()
-    }
-
-    fn run_abandoned_on(&self, tasks: TaskGroup) {
-        let _ = self.program_calls.tasks.set(tasks);
-    }
-
-    fn take_request(
-        &self,
-        id: u16,
-        client: &Principal,
-        len: usize,
-    ) -> Result<Option<MemoryPermit>, Rejection> {
-        match self.table.load().get(&id).and_then(|entry| entry.cost) {
-            Some(cost) => self.admission.try_take_request(&client.name, cost, len),
-            None => Ok(None),
-        }
-    }
-
-    fn report_refusal(&self, who: Option<&str>, from: Option<SocketAddr>, method: Option<&str>, code: &str) {
-        self.refusals.report(Refused {
-            who,
-            from,
-            method,
-            code,
-        });
-    }
-
-    fn record_refused_call(
-        &self,
-        id: u16,
-        class: &'static str,
-        client: Option<&Principal>,
-        rejection: &Rejection,
-    ) {
-        count_refusal(class, rejection);
-        if let Some(client) = client.filter(|_| rejection.code == NOT_ALLOWED) {
-            let method = self.spec(id).map(|spec| spec.name);
-            self.report_refusal(Some(&client.name), client.address, method, &rejection.code);
-        }
-    }
-
-    fn begin(&self, caller: Caller, id: u16, body: Bytes) -> Handling {
-        let len = body.len();
-        match self.table.load().get(&id) {
-            Some(entry) => {
-                let spec = &entry.spec;
-                let node = caller.peer.node;
-                let trace = caller.trace;
-                let handler = self
-                    .check
-                    .then(caller, spec.name, |caller| self.admitted(entry, caller, body));
-                Handling {
-                    begun: Some(self.served.begin(node, spec.class, len)),
-                    handler: match trace {
-                        Some(trace) => trace.follow((spec.name, node), handler),
-                        None => handler,
-                    },
-                }
-            }
-            None => Handling {
-                begun: None,
-                handler: Box::pin(ready(Err(unknown_method(id)))),
-            },
-        }
-    }
-
-    async fn call_here(&self, caller: Caller, method: MethodSpec, body: Bytes) -> Result<Bytes, CallError> {
-        let namesake = self.refuse_namesake(method.id, method.name_hash());
-        if let Some(rejection) = namesake.or_else(|| self.refuse_as_non_leader(method.id, method.partition)) {
-            return Err(CallError::Rejected(rejection));
-        }
-        let node = caller.peer.node;
-        let deadline = caller.deadline;
-        let handling = AssertUnwindSafe(self.begin(caller, method.id, body)).catch_unwind();
-        match timeout_at(deadline, handling).await {
-            Ok(Ok(answer)) => answer.map_err(CallError::Rejected),
-            Ok(Err(_panic)) => {
-                error!(method = method.name, "handler panicked");
-                Err(CallError::MaybeExecuted {
-                    node,
-                    cause: "the handler ended without an answer; see this node's log".into(),
-                })
-            }
-            Err(_) => Err(CallError::Deadline),
-        }
-    }
-
-    async fn receive(&self, caller: Caller, check: TransferCheck, pipe: TransferPipe) {
-        self.transfers
-            .receive(&self.served, (caller, &self.check), check, pipe)
-            .await;
-    }
-}
-
-/// Execution of a handler, with its metrics.
-pub struct Handling {
-    begun: Option<CallInProgress>,
-    handler: Answer,
-}
-
-impl fmt::Debug for Handling {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Handling").finish_non_exhaustive()
-    }
-}
-
-impl Future for Handling {
-    type Output = Result<Bytes, Rejection>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let answer = task::ready!(self.handler.as_mut().poll(cx));
-        if let Some(begun) = self.begun.take() {
-            match &answer {
-                Ok(response) => begun.answered(response.len()),
-                Err(_) => begun.rejected(),
-            }
-        }
-        Poll::Ready(answer)
-    }
-}
-
-fn unknown_method(id: u16) -> Rejection {
-    Rejection::new("unknown-method", format!("method {id:#06x} is not served here"))
 }

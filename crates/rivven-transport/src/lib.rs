@@ -17,7 +17,7 @@ mod tests;
 /// Parts for the crates of `rivven-cluster`. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use rivven_transport_pki::internal::{AuthorityRecord, IdentityDetails};
+    pub use rivven_transport_pki::internal::AuthorityRecord;
 
     pub use crate::{https::connect_to_any_key, tcp::options::prepare_for_client};
 }

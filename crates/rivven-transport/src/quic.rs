@@ -94,7 +94,7 @@ use rivven_crypto::{EntropyError, Provider};
 use rivven_transport_pki::internal::spawn_upkeep;
 use rivven_transport_rpc::{
     LocalIdentity, Router, TaskGroup, Transport, bind_udp,
-    internal::{PauseLimit, Ticks, TransportParts as _},
+    internal::{PauseLimit, Ticks},
 };
 use rivven_types::internal::lock;
 use tokio::{runtime::Handle, sync::Semaphore, time::Instant};

@@ -9,7 +9,7 @@ use rcgen::{
 use rivven_crypto::{
     KeyKind, Provider, SigningKey, boundaries_on_lines, certificate_pem, random_bytes, sha256,
 };
-use rivven_transport_rpc::{identity::Access, internal::InCertificate as _};
+use rivven_transport_rpc::identity::Access;
 use rivven_types::{ClusterId, NodeId};
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use zeroize::Zeroizing;

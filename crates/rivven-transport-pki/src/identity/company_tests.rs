@@ -8,7 +8,6 @@ use super::{
     AccessChange, AccessRole, IdentityError, Label, NodeIdentity, Rotation, SanTemplate, Subject, create_own,
     issue_with_access,
 };
-use crate::internal::IdentityDetails as _;
 
 const CLUSTER: &str = "subjectAltName=URI:rivven://7d1f7a52-6f0e-4c1e-9b1d-0c7f6f5a1b11/ca";
 const NODE: &str = "subjectAltName=URI:rivven://7d1f7a52-6f0e-4c1e-9b1d-0c7f6f5a1b11/node/1";

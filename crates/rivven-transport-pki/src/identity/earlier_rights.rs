@@ -91,7 +91,7 @@ mod tests {
     use super::*;
     use crate::identity::{
         AccessChange, AccessRole, CA_FILE, CA_KEY_FILE, CERT_FILE, Holder, KeyGrants, NodeIdentity,
-        credentials::TlsCredentials as _, issue_with_access, subject_dir_name, write_cluster,
+        issue_with_access, subject_dir_name, write_cluster,
     };
 
     fn rights(identity: &NodeIdentity) -> String {

@@ -11,7 +11,6 @@ use super::{
     validity::validity,
     x509::{Certificate, hex},
 };
-use crate::identity::credentials::TlsCredentials as _;
 
 /// Certificate of an authority that a node trusts or presents.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -73,23 +72,16 @@ fn is_own(name: &str) -> bool {
 }
 
 /// Permissions and authorities of a [`NodeIdentity`], for the health of a cluster and for the program.
-pub trait IdentityDetails {
+impl NodeIdentity {
     /// Role and keys that the certificate gives its holder; `None` for a member.
-    fn access(&self) -> Option<Access>;
-
-    /// Trusted authorities, and the intermediate ones between them and this node.
-    fn authority_records(&self) -> Vec<AuthorityRecord>;
-
-    /// Name of an authority above this node whose key usage forbids signing certificates. `webpki` does not check that.
-    fn authority_without_cert_sign(&self) -> Option<String>;
-}
-
-impl IdentityDetails for NodeIdentity {
-    fn access(&self) -> Option<Access> {
+    #[doc(hidden)]
+    pub fn access(&self) -> Option<Access> {
         access_of(&self.0.name.subject, self.0.chain.first()?)
     }
 
-    fn authority_records(&self) -> Vec<AuthorityRecord> {
+    /// Trusted authorities, and the intermediate ones between them and this node.
+    #[doc(hidden)]
+    pub fn authority_records(&self) -> Vec<AuthorityRecord> {
         let chain = path::read(&self.0.chain);
         let anchors = path::read(self.anchors());
         let (intermediates, top) = path::above(&chain, &anchors);
@@ -110,7 +102,9 @@ impl IdentityDetails for NodeIdentity {
         trusted.chain(intermediates).collect()
     }
 
-    fn authority_without_cert_sign(&self) -> Option<String> {
+    /// Name of an authority above this node whose key usage forbids signing certificates. `webpki` does not check that.
+    #[doc(hidden)]
+    pub fn authority_without_cert_sign(&self) -> Option<String> {
         let chain = path::read(&self.0.chain);
         let anchors = path::read(self.anchors());
         let (intermediates, top) = path::above(&chain, &anchors);

@@ -3,10 +3,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use rivven_crypto::sha256;
-use rivven_transport_rpc::{
-    identity::{Access, CertificateRecord, Principal, Subject},
-    internal::InCertificate as _,
-};
+use rivven_transport_rpc::identity::{Access, CertificateRecord, Principal, Rights, Subject};
 use rustls_pki_types::CertificateDer;
 
 use super::{
@@ -14,16 +11,16 @@ use super::{
     x509::{Certificate, hex},
 };
 
-/// Holder of `certificate` that has connected from `address`. `None` for a member.
-pub fn principal_of(
-    subject: &Subject,
-    address: SocketAddr,
-    certificate: &CertificateDer<'_>,
-) -> Option<Arc<Principal>> {
-    Some(Arc::new(Principal {
+/// Rights of the holder of `certificate`, which has connected from `address`.
+pub fn rights_of(subject: &Subject, address: SocketAddr, certificate: &CertificateDer<'_>) -> Rights {
+    let Some(access) = access_of(subject, certificate) else {
+        // Every subject has an access, except nodes and observers.
+        return Rights::MEMBER;
+    };
+    Rights::of(Arc::new(Principal {
         name: format!("{}/{}", subject.role(), subject.id()),
         address: Some(address),
-        access: access_of(subject, certificate)?,
+        access,
     }))
 }
 

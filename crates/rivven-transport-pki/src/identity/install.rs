@@ -12,7 +12,6 @@ use super::{
     files::{CA_FILE, Files, private_key},
     trust_update::TrustUpdate,
 };
-use crate::identity::credentials::TlsCredentials as _;
 
 impl NodeIdentity {
     /// SHA-256 of the certificates of the trusted authorities.

@@ -15,7 +15,7 @@ use super::{
     files::{Files, read_text},
     rotation::OLD_CA_FILE,
 };
-use crate::{clock::WallClock, identity::credentials::TlsCredentials as _};
+use crate::clock::WallClock;
 
 /// Start of every signed message, which separates it from the messages that a handshake signs.
 const CONTEXT: &[u8] = b"rivven signature\0";

@@ -134,9 +134,12 @@ impl IdentityWatch {
 }
 
 /// Reloads of an [`IdentityWatch`] by the transport that uses it.
-pub trait ReloadFiles {
+impl IdentityWatch {
     /// Whether the identity came from files.
-    fn has_files(&self) -> bool;
+    #[doc(hidden)]
+    pub fn has_files(&self) -> bool {
+        self.0.current.borrow().files().is_some()
+    }
 
     /// Reloads the identity if its files have changed since they were last loaded.
     ///
@@ -144,15 +147,8 @@ pub trait ReloadFiles {
     /// next check finds both. Faulty files are read again at every check, because the remedy may not change a
     /// file: a new mode, a corrected clock, a free file descriptor. An error is logged once, until the files
     /// or the error change.
-    fn reload_if_changed(&self);
-}
-
-impl ReloadFiles for IdentityWatch {
-    fn has_files(&self) -> bool {
-        self.0.current.borrow().files().is_some()
-    }
-
-    fn reload_if_changed(&self) {
+    #[doc(hidden)]
+    pub fn reload_if_changed(&self) {
         let Some(files) = self.current().files() else {
             return;
         };

@@ -10,11 +10,6 @@ use crate::{
     join::TokenId,
 };
 
-tokio::task_local! {
-    /// Address of the joining node whose request the current task handles.
-    pub static JOINS_FROM: SocketAddr;
-}
-
 /// Request for a certificate that an issuer has answered, for example for an audit log.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -35,7 +30,9 @@ pub(super) type Observe = dyn Fn(Issuance<'_>) + Send + Sync;
 /// Reports the answer to a request of `subject`. `certificate` is PEM.
 pub(super) fn report(
     observe: &Observe,
-    (subject, token): (Subject, Option<TokenId>),
+    subject: Subject,
+    token: Option<TokenId>,
+    from: Option<SocketAddr>,
     certificate: Result<&str, &Rejection>,
 ) {
     let read = |pem: &str| {
@@ -52,7 +49,7 @@ pub(super) fn report(
     observe(Issuance {
         holder: &subject.into(),
         token,
-        from: JOINS_FROM.try_with(|address| *address).ok(),
+        from,
         result,
     });
 }

@@ -89,6 +89,14 @@ impl Access {
         keys: None,
     };
 
+    /// Permissions of a client that may use no key.
+    pub(super) fn nothing() -> Self {
+        Self {
+            role: AccessRole::Client,
+            keys: Some(KeyGrants::default()),
+        }
+    }
+
     /// Permissions of `role` with the keys in `grants`. Without grants, a client may use all keys, and a viewer or
     /// manager none.
     ///
@@ -158,21 +166,12 @@ impl fmt::Display for Access {
 }
 
 /// Meaning of the permissions in a certificate.
-pub trait InCertificate: Sized {
+impl Access {
     /// Permissions that a certificate with these `uris` gives `subject`; `None` for members, which use no API.
     ///
     /// A role that this release does not know, or a second one, allows nothing but the granted keys.
-    fn from_uris<'a>(subject: &Subject, uris: impl Iterator<Item = &'a str>) -> Option<Self>;
-
-    /// Role of the holder for calls over QUIC. Only an admin may call what administers the cluster.
-    fn transport_role(&self) -> Role;
-
-    /// URI that states `role`, unless `subject` has it without one, or is a member.
-    fn role_uri(subject: &Subject, role: AccessRole) -> Option<String>;
-}
-
-impl InCertificate for Access {
-    fn from_uris<'a>(subject: &Subject, uris: impl Iterator<Item = &'a str>) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn from_uris<'a>(subject: &Subject, uris: impl Iterator<Item = &'a str>) -> Option<Self> {
         let default = usual_role(subject)?;
         let uris = own_uris(uris);
         let mut stated = uris.iter().filter_map(|uri| uri.strip_prefix(ROLE_PREFIX));
@@ -191,14 +190,18 @@ impl InCertificate for Access {
         })
     }
 
-    fn transport_role(&self) -> Role {
+    /// Role of the holder for calls over QUIC. Only an admin may call what administers the cluster.
+    #[doc(hidden)]
+    pub fn transport_role(&self) -> Role {
         match self.role {
             AccessRole::Admin => Role::Operator,
             AccessRole::Client | AccessRole::Viewer | AccessRole::Manager => Role::Client,
         }
     }
 
-    fn role_uri(subject: &Subject, role: AccessRole) -> Option<String> {
+    /// URI that states `role`, unless `subject` has it without one, or is a member.
+    #[doc(hidden)]
+    pub fn role_uri(subject: &Subject, role: AccessRole) -> Option<String> {
         (usual_role(subject)? != role).then(|| format!("{ROLE_PREFIX}{role}"))
     }
 }

@@ -1,14 +1,13 @@
 //! Rights of the sender of a request, as a value that its handler is given.
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
-use super::{KeyGrants, Principal};
+use super::{Access, KeyGrants, Principal};
 
-/// Rights of the sender of a request. [`Router::register_with_rights`](crate::Router::register_with_rights) gives them
-/// to a handler.
+/// Rights of the sender of a request. A handler finds them in [`Caller::rights`](crate::Caller::rights).
 ///
-/// Pass this value to every function that checks a permission. [`Principal::current`] is empty in a task that the
-/// handler spawns, so a check that relies on it would take a client for a member there.
+/// Pass this value to every function that checks a permission. The handles of a node, and the calls that a handler makes,
+/// act as that node unless they are given other rights.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rights(Option<Arc<Principal>>);
 
@@ -22,10 +21,20 @@ impl Rights {
         Self(Some(sender))
     }
 
-    /// Rights of the request that the current task begins to handle. The network has just named its sender, unless
-    /// that is a member.
-    pub(crate) fn of_new_request() -> Self {
-        Self(Principal::current())
+    /// Rights of a caller at `address` that has presented no certificate: no keys.
+    #[must_use]
+    pub fn without_certificate(address: SocketAddr) -> Self {
+        Self::of(Arc::new(Principal {
+            name: "anonymous".to_owned(),
+            address: Some(address),
+            access: Access::nothing(),
+        }))
+    }
+
+    /// Name of the sender, such as `client/billing`; empty for a member.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.sender().map_or("", |sender| &sender.name)
     }
 
     /// Sender of the request; `None` for a member.
@@ -45,14 +54,5 @@ impl Rights {
     pub fn allows_keys(&self, prefix: &str, is_write: bool) -> bool {
         self.sender()
             .is_none_or(|sender| sender.access.allows_keys(prefix, is_write))
-    }
-
-    /// Runs `work` on behalf of the sender, on any task. The node's handles then count it against the sender's quotas,
-    /// keep it to the sender's leases, and name the sender in the audit log.
-    pub async fn scope<F: Future>(&self, work: F) -> F::Output {
-        match self.sender() {
-            Some(sender) => Arc::clone(sender).scope(work).await,
-            None => work.await,
-        }
     }
 }

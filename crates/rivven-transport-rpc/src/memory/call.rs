@@ -29,7 +29,7 @@ use crate::{
     CallCtx, CallError, Caller, Class, LinkEstimate, LocalIdentity, MethodSpec, Network, PeerIdentity,
     PeerStatus, TransferPipe, TransferSpec,
     call::{failures, limits::CallLimits},
-    router::Dispatch as _,
+    identity::Rights,
 };
 
 /// Handle of a node to its endpoint. The node leaves the network when it is dropped.
@@ -153,6 +153,7 @@ impl MemoryTransport {
         let caller = Caller {
             peer: self.endpoint.identity.as_peer(),
             role: Some(self.endpoint.role),
+            rights: Rights::MEMBER,
             deadline: ctx.deadline,
             trace: ctx.trace,
         };
@@ -227,6 +228,7 @@ impl Call {
             caller: Caller {
                 peer: here.endpoint.identity.as_peer(),
                 role: Some(here.endpoint.role),
+                rights: Rights::MEMBER,
                 deadline: ctx.deadline,
                 trace: ctx.trace,
             },

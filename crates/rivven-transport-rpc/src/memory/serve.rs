@@ -12,7 +12,7 @@ use super::{
     hub::SharedHub,
     link::{Frame, Kind, SendResult},
 };
-use crate::{MethodSpec, call::failures, metrics::refused, router::Dispatch as _};
+use crate::{MethodSpec, call::failures, metrics::refused};
 
 /// Sends a frame to `to`; it may get lost.
 ///

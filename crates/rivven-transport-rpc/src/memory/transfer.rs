@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     Caller, Class, TransferPipe, TransferSpec,
-    router::Dispatch as _,
+    identity::Rights,
     stream::{Broken, Frame, FrameReader, FrameWriter, TransferCheck},
 };
 
@@ -267,7 +267,6 @@ pub(super) fn open(
     let permit = to.transfers.try_acquire(nodes.0);
     let check = TransferCheck {
         role: from.role,
-        sender: None,
         expired: false,
         closing: to.closing.is_cancelled(),
         over_limit: permit.is_none(),
@@ -275,6 +274,7 @@ pub(super) fn open(
     let caller = Caller {
         peer: from.identity.as_peer(),
         role: Some(from.role),
+        rights: Rights::MEMBER,
         deadline: until,
         trace: None,
     };

@@ -1,6 +1,6 @@
 //! Definition of every metric in this crate.
 
-use rivven_types::define_metrics;
+use rivven_types::{Metric, define_metrics};
 
 /// Labels of metrics that are counted per peer.
 const CLASS: &[&str] = &["peer", "class"];
@@ -47,5 +47,5 @@ define_metrics! {
 
 /// Registers the descriptions with the recorder. Idempotent.
 pub(super) fn describe() {
-    METRICS.iter().for_each(metrics::describe_with_unit);
+    METRICS.iter().for_each(Metric::describe);
 }

@@ -20,7 +20,7 @@ use tokio::{
 };
 use tracing::debug;
 
-use super::{TransferPipe, TransferSpec, TransportParts as _};
+use super::{TransferPipe, TransferSpec};
 use crate::{
     CallError, Interruption, MAX_CHUNK_BYTES, Rejection, Transfer, TransferCtx, TransferError, Transport,
     call::deadline::{after, later},

@@ -59,7 +59,7 @@ use self::{
     budget::{Budget, Holder, Purpose},
     rates::Rates,
 };
-use crate::{Rejection, identity::Principal, method::declaration::Tier};
+use crate::{Rejection, identity::Rights, method::declaration::Tier};
 
 pub use self::{budget::MemoryPermit, watches::WatchMemory};
 pub use crate::method::declaration::{Cost, Declaration, Quota};
@@ -79,7 +79,7 @@ const MARGIN: Duration = Duration::from_millis(100);
 type QuotaSource = Box<dyn Fn(Quota) -> Option<u64> + Send + Sync>;
 
 tokio::task_local! {
-    /// Call of a service that the current task handles.
+    /// Call whose memory [`idle`] releases. It grants nothing: a task without it only keeps that memory while it waits.
     static CURRENT: Arc<Call>;
 }
 
@@ -131,13 +131,13 @@ impl Admission {
         self.0.budget.used()
     }
 
-    /// Time until the current [`Principal`] is back within the quota that `cost` counts against. Zero if a call would
+    /// Time until the sender with `rights` is back within the quota that `cost` counts against. Zero if a call would
     /// be admitted now.
     #[must_use]
-    pub fn time_until_turn(&self, cost: Cost) -> Duration {
+    pub fn time_until_turn(&self, rights: &Rights, cost: Cost) -> Duration {
         match cost.quota {
-            Some(Quota::AppendBytes) => self.0.appends.time_until_turn(&client_name()),
-            Some(Quota::Requests) => self.0.requests.time_until_turn(&client_name()),
+            Some(Quota::AppendBytes) => self.0.appends.time_until_turn(rights.name()),
+            Some(Quota::Requests) => self.0.requests.time_until_turn(rights.name()),
             None => Duration::ZERO,
         }
     }
@@ -163,13 +163,14 @@ impl Admission {
         })
     }
 
-    /// Waits until memory is reserved for a request of `len` bytes from the current [`Principal`]. Call this method
+    /// Waits until memory is reserved for a request of `len` bytes from the sender with `rights`. Call this method
     /// before the body is read, and keep the permit until the handler has ended.
     ///
     /// # Errors
     /// `overloaded` at the deadline.
     pub async fn take_request(
         &self,
+        rights: &Rights,
         cost: Cost,
         len: usize,
         deadline: Instant,
@@ -177,7 +178,7 @@ impl Admission {
         let Some(bytes) = request_bytes(cost, len) else {
             return Ok(None);
         };
-        let holder = Holder::new(&client_name(), cost.tier, Purpose::Requests);
+        let holder = Holder::new(rights.name(), cost.tier, Purpose::Requests);
         self.take(holder, bytes, deadline).await.map(Some)
     }
 
@@ -193,10 +194,10 @@ impl Admission {
         request_bytes(cost, len).map(take).transpose()
     }
 
-    /// Runs the handler for a request of the current [`Principal`], within the limits of memory and quota that `cost`
+    /// Runs the handler for a request of the sender with `rights`, within the limits of memory and quota that `cost`
     /// declares.
     ///
-    /// All callers without a credential share one part of the memory, and have no rate limit.
+    /// All requests with [`Rights::MEMBER`] share one part of the memory, and have no rate limit.
     ///
     /// `attempt` runs the handler. It returns a pair: any other part of the answer, and the bytes of the answer. Only
     /// for a read may `attempt` be called a second time. The returned bytes count against the memory budget until their
@@ -206,6 +207,7 @@ impl Admission {
     /// The error of the handler, or one of the rejections in the table of the [module](self).
     pub async fn serve<T, E, F>(
         &self,
+        rights: &Rights,
         cost: Cost,
         request_len: usize,
         deadline: Instant,
@@ -218,16 +220,13 @@ impl Admission {
         let call = match cost.tier {
             // Keep no state for a call of the core yet. Most of them have a small answer, which needs no reservation.
             Tier::Core => None,
-            Tier::Service if CURRENT.try_with(|outer| outer.has_memory()) == Ok(true) => {
-                return attempt().await;
-            }
-            Tier::Service => Some(self.begin(cost, request_len, deadline).await?),
+            Tier::Service => Some(self.begin(rights, cost, request_len, deadline).await?),
         };
         let (head, answer) = within(call.clone(), attempt()).await?;
         if call.is_none() && answer.len() <= SMALL_BYTES {
             return Ok((head, answer));
         }
-        let call = call.unwrap_or_else(|| Call::new(self, cost, None));
+        let call = call.unwrap_or_else(|| Call::new(self, rights, cost, None));
         if call.try_reserve(answer.len()) {
             return Ok((head, call.keep(answer)));
         }
@@ -245,11 +244,15 @@ impl Admission {
     }
 
     /// Waits until the client's quota admits a call to a service, and until the memory to build the answer is reserved.
-    async fn begin(&self, cost: Cost, request_len: usize, deadline: Instant) -> Result<Arc<Call>, Rejection> {
-        // If a handler on this node makes this call, the outer call has already been counted against the quota.
-        let sender = Principal::current().filter(|_| !is_nested());
+    async fn begin(
+        &self,
+        rights: &Rights,
+        cost: Cost,
+        request_len: usize,
+        deadline: Instant,
+    ) -> Result<Arc<Call>, Rejection> {
         let mut charged_rate = None;
-        match (sender, cost.quota) {
+        match (rights.sender(), cost.quota) {
             (Some(sender), Some(Quota::AppendBytes)) => self.count_append(&sender.name, request_len)?,
             (Some(sender), Some(Quota::Requests)) => {
                 charged_rate = self.rate_of(Quota::Requests);
@@ -260,7 +263,7 @@ impl Admission {
             }
             (None, _) | (_, None) => {}
         }
-        let call = Call::new(self, cost, charged_rate);
+        let call = Call::new(self, rights, cost, charged_rate);
         if cost.answer_bytes > 0 {
             let permit = self
                 .take(call.holder.clone(), cost.answer_bytes, deadline)
@@ -351,11 +354,6 @@ pub async fn idle<F: Future>(news: F) -> F::Output {
     output
 }
 
-/// Whether the current task handles a call of a service already.
-pub(crate) fn is_nested() -> bool {
-    CURRENT.try_with(|_| ()).is_ok()
-}
-
 /// Call that has been admitted.
 struct Call {
     admission: Admission,
@@ -367,17 +365,13 @@ struct Call {
 }
 
 impl Call {
-    fn new(admission: &Admission, cost: Cost, charged_rate: Option<u64>) -> Arc<Self> {
+    fn new(admission: &Admission, rights: &Rights, cost: Cost, charged_rate: Option<u64>) -> Arc<Self> {
         Arc::new(Self {
             admission: admission.clone(),
-            holder: Holder::new(&client_name(), cost.tier, Purpose::Answers),
+            holder: Holder::new(rights.name(), cost.tier, Purpose::Answers),
             charged_rate,
             memory: Mutex::default(),
         })
-    }
-
-    fn has_memory(&self) -> bool {
-        lock(&self.memory).is_some()
     }
 
     /// Makes sure that the call has the memory for an answer of `len` bytes, if that is available at once.
@@ -444,11 +438,6 @@ async fn within<F: Future>(call: Option<Arc<Call>>, handler: F) -> F::Output {
 fn request_bytes(cost: Cost, len: usize) -> Option<usize> {
     let is_free = cost.tier == Tier::Core && len <= SMALL_BYTES;
     (!is_free).then(|| len.saturating_mul(cost.request_factor).saturating_add(CALL_BYTES))
-}
-
-/// Name of the current sender; empty for one without a credential.
-fn client_name() -> String {
-    Principal::current().map_or_else(String::new, |sender| sender.name.clone())
 }
 
 fn before(deadline: Instant) -> Instant {

@@ -14,9 +14,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use tokio::{runtime::Handle, time::timeout};
 
 use crate::{
-    Caller, Lifecycle, MAX_CALL_TIME, Rejection, TaskGroup, Work,
-    identity::{Principal, Role},
-    task::lifecycle::Intake,
+    Caller, Lifecycle, MAX_CALL_TIME, Rejection, TaskGroup, Work, identity::Role, task::lifecycle::Intake,
 };
 
 /// Maximum number of handlers that run on although their callers have gone. At the limit, methods with
@@ -63,7 +61,6 @@ impl ProgramCalls {
         }
         RunsToEnd {
             calls: self,
-            sender: Principal::current(),
             handler: Some(handler),
         }
         .boxed()
@@ -85,8 +82,6 @@ pub(super) async fn until_cut(work: Option<Work>, handler: Answer) -> Result<Byt
 /// Handler that is polled by its call, and after that call by a task of its own.
 struct RunsToEnd {
     calls: Arc<ProgramCalls>,
-    /// The task must keep the sender, because a handler without one has all rights.
-    sender: Option<Arc<Principal>>,
     /// `None` once the handler has returned or panicked.
     handler: Option<Answer>,
 }
@@ -114,10 +109,6 @@ impl Drop for RunsToEnd {
         let of_runtime = || Handle::try_current().ok().map(TaskGroup::new);
         let Some(tasks) = self.calls.tasks.get().cloned().or_else(of_runtime) else {
             return;
-        };
-        let handler = match self.sender.take() {
-            Some(sender) => sender.scope(handler).boxed(),
-            None => handler,
         };
         let abandoned = Abandoned::count(&self.calls);
         tasks.spawn(async move {

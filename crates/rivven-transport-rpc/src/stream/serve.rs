@@ -13,7 +13,7 @@ use super::{Broken, Frame, FrameReader, FrameWriter, Transfer, TransferPipe, Tra
 use crate::{
     Caller, Class, Rejection,
     call::{check::CallerCheck, encode_answer, failures},
-    identity::{Principal, Role},
+    identity::{Rights, Role},
     method::{FIRST_PROGRAM_ID, declaration::refuse_ungranted, is_taken},
     metrics::{CallMetrics, Direction, TransferMetrics, refused},
 };
@@ -100,7 +100,7 @@ impl Handlers {
         let name = spec.map_or("unknown", |spec| spec.name);
         let mut counted = TransferMetrics::begin(Direction::Received, name, served.label(from));
         let pipe: SharedPipe = Arc::new(Mutex::new((writer, reader, counted.bytes())));
-        let answer = match (check.refuse(id, spec, header.len()), found) {
+        let answer = match (check.refuse(id, spec, header.len(), &caller.rights), found) {
             (Some(rejection), _) => {
                 refused(Class::Bulk.name(), &rejection);
                 counted.ended("refused");
@@ -266,8 +266,6 @@ fn interrupted(broken: &Broken) -> Rejection {
 pub struct TransferCheck {
     /// Role in the sender's certificate.
     pub role: Role,
-    /// Sender, unless it is a member.
-    pub sender: Option<Arc<Principal>>,
     /// Whether that certificate had expired when the connection was made.
     pub expired: bool,
     /// Whether this node is shutting down.
@@ -278,7 +276,13 @@ pub struct TransferCheck {
 
 impl TransferCheck {
     /// Reason to refuse a transfer, if any.
-    fn refuse(&self, id: u16, spec: Option<TransferSpec>, header: usize) -> Option<Rejection> {
+    fn refuse(
+        &self,
+        id: u16,
+        spec: Option<TransferSpec>,
+        header: usize,
+        rights: &Rights,
+    ) -> Option<Rejection> {
         if self.closing {
             let text = "this node is shutting down; send to another one";
             return Some(Rejection::new("shutting-down", text));
@@ -299,7 +303,7 @@ impl TransferCheck {
             let text = "the sender's certificate has expired; renew it, nothing else is answered until then";
             return Some(Rejection::new("certificate-expired", text));
         }
-        if let Some(sender) = &self.sender
+        if let Some(sender) = rights.sender()
             && let Some(refusal) = refuse_ungranted(spec.name, sender)
         {
             return Some(refusal);

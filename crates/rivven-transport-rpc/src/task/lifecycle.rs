@@ -215,49 +215,28 @@ impl Drop for Work {
 ///
 /// Work is numbered in the order in which it begins. A *mark* is the next number, so it stands for all work that has
 /// begun so far. Waiting for a mark ends even if calls keep arriving.
-pub trait Phases {
+impl Lifecycle {
     /// Makes [`Lifecycle::begin`] fail. Calls are still answered.
-    fn refuse_work(&self);
-
-    /// Also refuses new calls of clients.
-    fn refuse_clients(&self);
-
-    /// Refuses all new work and calls.
-    fn refuse_all(&self);
-
-    /// Takes new work again, unless the node shuts down.
-    fn resume(&self);
-
-    /// Like [`Self::refuse_clients`], for good.
-    fn stop(&self);
-
-    /// Mark of the work that has begun so far.
-    fn mark(&self) -> u64;
-
-    /// Names of the work before `mark` that still runs, each with its count if there are several.
-    fn unfinished(&self, mark: u64) -> Vec<String>;
-
-    /// Waits until the work before `mark` has ended. The owner must have refused work before.
-    fn finished(&self, mark: u64) -> impl Future<Output = ()> + Send;
-
-    /// Waits up to `time` for the work that has begun so far, and cuts the rest. Returns the names of the rest.
-    fn finish(&self, time: Duration) -> impl Future<Output = Vec<String>> + Send;
-}
-
-impl Phases for Lifecycle {
-    fn refuse_work(&self) {
+    #[doc(hidden)]
+    pub fn refuse_work(&self) {
         self.narrow(Intake::CallsOfClients);
     }
 
-    fn refuse_clients(&self) {
+    /// Also refuses new calls of clients.
+    #[doc(hidden)]
+    pub fn refuse_clients(&self) {
         self.narrow(Intake::CallsOfNodes);
     }
 
-    fn refuse_all(&self) {
+    /// Refuses all new work and calls.
+    #[doc(hidden)]
+    pub fn refuse_all(&self) {
         self.narrow(Intake::Nothing);
     }
 
-    fn resume(&self) {
+    /// Takes new work again, unless the node shuts down.
+    #[doc(hidden)]
+    pub fn resume(&self) {
         self.0.state.send_modify(|state| {
             if !state.is_stopping {
                 state.intake = Intake::Everything;
@@ -265,18 +244,24 @@ impl Phases for Lifecycle {
         });
     }
 
-    fn stop(&self) {
+    /// Like [`Self::refuse_clients`], for good.
+    #[doc(hidden)]
+    pub fn stop(&self) {
         self.0.state.send_modify(|state| {
             state.is_stopping = true;
             state.intake = state.intake.min(Intake::CallsOfNodes);
         });
     }
 
-    fn mark(&self) -> u64 {
+    /// Mark of the work that has begun so far.
+    #[doc(hidden)]
+    pub fn mark(&self) -> u64 {
         self.0.state.borrow().next_number
     }
 
-    fn unfinished(&self, mark: u64) -> Vec<String> {
+    /// Names of the work before `mark` that still runs, each with its count if there are several.
+    #[doc(hidden)]
+    pub fn unfinished(&self, mark: u64) -> Vec<String> {
         let state = self.0.state.borrow();
         let mut counts = BTreeMap::<&str, usize>::new();
         for (_, name) in state.running.range(..mark) {
@@ -293,12 +278,16 @@ impl Phases for Lifecycle {
         names
     }
 
-    async fn finished(&self, mark: u64) {
+    /// Waits until the work before `mark` has ended. The owner must have refused work before.
+    #[doc(hidden)]
+    pub async fn finished(&self, mark: u64) {
         self.wait_for(|state| state.running.range(..mark).next().is_none())
             .await;
     }
 
-    async fn finish(&self, time: Duration) -> Vec<String> {
+    /// Waits up to `time` for the work that has begun so far, and cuts the rest. Returns the names of the rest.
+    #[doc(hidden)]
+    pub async fn finish(&self, time: Duration) -> Vec<String> {
         let mark = self.mark();
         if timeout(time, self.finished(mark)).await.is_ok() {
             return Vec::new();

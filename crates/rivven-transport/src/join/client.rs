@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use rivven_crypto::{EntropyError, SigningKey};
-use rivven_transport_pki::internal::{TokenContent as _, UNAVAILABLE};
+use rivven_transport_pki::internal::UNAVAILABLE;
 use rivven_transport_rpc::{CallCtx, Method, MethodSpec, Rejection};
 use rivven_transport_seal::internal::FileMode;
 use rivven_types::{PeerAddr, internal::encoding};

@@ -111,7 +111,7 @@ async fn greet(
     permit.move_to(&shared.incoming.hellos, certified.name.subject.clone());
     let name = certified.name;
     let expired = certified.expired;
-    let principal = certified.principal;
+    let rights = certified.rights;
     let (send, recv) = begun.streams.insert(connection.accept_bi().await?);
     let hello = receive_hello(shared, &connection, recv, &name).await?;
     let admitted = admit(shared, &connection, &hello, (&name.subject, expired))?;
@@ -123,7 +123,7 @@ async fn greet(
         shared.observe(name.subject.node(), hello.observed.ip());
     }
     let mut answer = shared.hello(hello.purpose, connection.remote_address());
-    if let Some(client) = &principal
+    if let Some(client) = rights.sender()
         && hello.early_answers.is_some()
         && !expired
     {
@@ -143,7 +143,7 @@ async fn greet(
         caller: hello.identity,
         subject: name.subject,
         expired,
-        principal,
+        rights,
         certificate: Arc::new(certified.record),
         own,
         control,

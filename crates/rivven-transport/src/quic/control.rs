@@ -7,7 +7,6 @@ use std::{future::pending, pin::pin, sync::Arc, time::Duration};
 
 use quinn::{VarInt, WriteError};
 use rivven_crypto::random_bytes;
-use rivven_transport_pki::internal::TlsCredentials as _;
 use rivven_types::{NodeId, internal::lock};
 use tokio::{
     io::AsyncReadExt as _,

@@ -6,14 +6,11 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use rivven_transport_rpc::{
-    Caller, PeerIdentity, Router, TaskGroup,
-    internal::{Dispatch as _, InCertificate as _},
-};
+use rivven_transport_rpc::{Caller, PeerIdentity, Router, TaskGroup};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::identity::Principal;
+use crate::identity::{Principal, Rights};
 
 /// Size limit of the encoded answers in bytes. The addresses of about 50 members fit.
 pub(super) const MAX_BYTES: usize = 3_500;
@@ -45,6 +42,7 @@ impl EarlyAnswers {
         let caller = Caller {
             peer: peer.clone(),
             role: Some(role),
+            rights: Rights::of(Arc::clone(client)),
             deadline,
             trace: None,
         };
@@ -54,7 +52,7 @@ impl EarlyAnswers {
         if methods.is_empty() {
             return Self::default();
         }
-        let answering = Arc::clone(client).scope(async move {
+        let answering = async move {
             let mut answers = Self::default();
             for method in methods {
                 if let Ok(answer) = router.begin(caller.clone(), method.id, Bytes::new()).await {
@@ -62,7 +60,7 @@ impl EarlyAnswers {
                 }
             }
             answers
-        });
+        };
         let task = AbortOnDropHandle::new(callers.spawn(answering));
         match timeout_at(deadline, task).await {
             Ok(Ok(Some(answers))) => answers,

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use quinn::VarInt;
-use rivven_transport_pki::internal::{WallClock, principal_of, record_of};
+use rivven_transport_pki::internal::{WallClock, record_of, rights_of};
 use rivven_transport_rpc::plain_addr;
 use rivven_types::NodeId;
 use rustls_pki_types::{CertificateDer, UnixTime};
@@ -20,7 +20,7 @@ use super::{
     trust::{Side, Trust, end_of},
 };
 use crate::{
-    identity::{CertificateName, CertificateRecord, Principal, Revocations, RevokedBy, Subject},
+    identity::{CertificateName, CertificateRecord, Revocations, RevokedBy, Rights, Subject},
     limits::{HANDOVER_TIME, RENEWAL_TIME},
 };
 
@@ -35,8 +35,8 @@ const RECHECK: Duration = Duration::from_secs(60);
 pub(super) struct Certified {
     pub(super) name: CertificateName,
     pub(super) record: CertificateRecord,
-    /// The peer as sender of requests, unless it is a member.
-    pub(super) principal: Option<Arc<Principal>>,
+    /// Permissions in the certificate of the peer.
+    pub(super) rights: Rights,
     side: Side,
     chain: Vec<CertificateDer<'static>>,
     /// Time at which the connection must be closed because the peer's certificate is no longer valid.
@@ -108,7 +108,7 @@ impl Certified {
         let name = identity.template().name_of(leaf).map_err(|_| Refusal::Nameless)?;
         Ok(Self {
             record: record_of(&name.subject, leaf).ok_or(Refusal::Nameless)?,
-            principal: principal_of(&name.subject, remote, leaf),
+            rights: rights_of(&name.subject, remote, leaf),
             name,
             side,
             expires: UnixTime::since_unix_epoch(Duration::from_secs(end)),

@@ -3,11 +3,7 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use quinn::{ConnectionError, VarInt};
-use rivven_transport_rpc::{
-    LinkFault, PeerIdentity,
-    internal::{Dialler, Dispatch as _},
-    plain_addr,
-};
+use rivven_transport_rpc::{LinkFault, PeerIdentity, internal::Dialler, plain_addr};
 use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 

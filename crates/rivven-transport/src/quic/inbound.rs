@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use quinn::{ConnectionError, VarInt};
-use rivven_transport_rpc::{
-    MAX_TRANSFERS, PeerIdentity, TaskGroup,
-    internal::{Dialler, InCertificate as _},
-};
+use rivven_transport_rpc::{MAX_TRANSFERS, PeerIdentity, TaskGroup, internal::Dialler};
 use tokio::{io::AsyncReadExt, sync::Semaphore};
 use tracing::{info, warn};
 
@@ -20,7 +17,7 @@ use super::{
     shared::Shared,
     transfer::Receiving,
 };
-use crate::identity::{Access, CertificateRecord, NodeIdentity, Principal, Role, Subject};
+use crate::identity::{Access, CertificateRecord, NodeIdentity, Rights, Role, Subject};
 
 /// Inbound connection, after both hellos.
 pub(super) struct Inbound {
@@ -30,8 +27,8 @@ pub(super) struct Inbound {
     pub(super) subject: Subject,
     /// The caller's certificate had expired when it connected.
     pub(super) expired: bool,
-    /// The caller as sender of requests, unless it is a member.
-    pub(super) principal: Option<Arc<Principal>>,
+    /// Permissions in the certificate of the peer.
+    pub(super) rights: Rights,
     /// Certificate of the caller.
     pub(super) certificate: Arc<CertificateRecord>,
     /// Identity of this node when it accepted the connection.
@@ -60,7 +57,7 @@ pub(super) async fn run(shared: Arc<Shared>, inbound: Inbound) {
         caller,
         subject,
         expired,
-        principal,
+        rights,
         certificate,
         own,
         control,
@@ -88,7 +85,7 @@ pub(super) async fn run(shared: Arc<Shared>, inbound: Inbound) {
         caller: &caller,
         subject: &subject,
         expired,
-        principal,
+        rights,
         certificate,
         handlers: &handlers.0,
         streams: &streams.0,
@@ -106,7 +103,7 @@ struct Served<'a> {
     caller: &'a PeerIdentity,
     subject: &'a Subject,
     expired: bool,
-    principal: Option<Arc<Principal>>,
+    rights: Rights,
     certificate: Arc<CertificateRecord>,
     /// Tasks that receive transfers, or run the handlers of a program.
     handlers: &'a TaskGroup,
@@ -117,7 +114,7 @@ struct Served<'a> {
 impl Served<'_> {
     /// Role of the caller. Only an admin counts as an operator.
     fn role(&self) -> Role {
-        let access = self.principal.as_ref().map(|principal| &principal.access);
+        let access = self.rights.sender().map(|sender| &sender.access);
         access.map_or_else(|| self.subject.role(), Access::transport_role)
     }
 
@@ -127,7 +124,7 @@ impl Served<'_> {
             shared: Arc::clone(self.shared),
             peer: self.caller.clone(),
             role: self.role(),
-            sender: self.principal.clone(),
+            rights: self.rights.clone(),
             expired: self.expired,
             permits: Arc::new(Semaphore::new(MAX_TRANSFERS)),
         };
@@ -155,8 +152,9 @@ impl Served<'_> {
                 continue;
             };
             let caller = (self.caller, self.role(), self.expired);
-            let stream = ServedStream::new(self.shared, caller, class, self.handlers);
-            let stream = stream.sent_by(self.principal.clone(), Arc::clone(&self.certificate));
+            let rights = self.rights.clone();
+            let certificate = Arc::clone(&self.certificate);
+            let stream = ServedStream::new(self.shared, caller, rights, certificate, class, self.handlers);
             let serving = stream.run(self.connection.clone(), send, recv);
             self.streams.spawn(serving);
         }

@@ -9,10 +9,11 @@ use std::{net::SocketAddr, sync::Arc};
 use bytes::{Bytes, BytesMut};
 use quinn::{Connection, SendStream, VarInt};
 use rivven_crypto::Negotiated;
-use rivven_transport_pki::internal::{JOINS_FROM, UNAVAILABLE};
+use rivven_transport_pki::internal::UNAVAILABLE;
 use rivven_transport_rpc::{
     Caller, FairPermit, PeerIdentity, Rejection,
-    internal::{Dialler, Dispatch as _, failures},
+    identity::Rights,
+    internal::{Dialler, failures},
     plain_addr,
 };
 use rivven_types::{BootEpoch, InstanceId, internal::lock};
@@ -144,6 +145,7 @@ async fn call(
             boot_epoch: BootEpoch(0),
         },
         role: None,
+        rights: Rights::without_certificate(remote),
         deadline: Instant::now() + JOIN_CALL_TIMEOUT,
         trace: None,
     };
@@ -155,12 +157,7 @@ async fn call(
         answer
     };
     let handlers = AbortOnDrop(shared.callers.sibling());
-    handlers
-        .0
-        .spawn(JOINS_FROM.scope(remote, work))
-        .await
-        .ok()
-        .flatten()
+    handlers.0.spawn(work).await.ok().flatten()
 }
 
 async fn write_answer(

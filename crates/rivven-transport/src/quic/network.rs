@@ -12,7 +12,7 @@ use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
     AddressAnswer, CallCtx, CallError, Caller, LinkEstimate, LinkFault, LocalIdentity, MethodSpec, Network,
     PathStats, PeerIdentity, PeerStatus, TlsServer, TransferPipe, TransferSpec,
-    internal::{AcceptTls as _, Dispatch as _, failures, max_frame},
+    internal::{AcceptTls as _, failures, max_frame},
 };
 use rivven_types::{NodeId, PeerAddr, internal::lock};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -33,7 +33,7 @@ use super::{
     transfer,
 };
 use crate::{
-    identity::{PresentedCertificate, Revocations, Subject},
+    identity::{PresentedCertificate, Revocations, Rights, Subject},
     limits::{CLIENT_CLOSE_TIME, CLOSE_TIME},
 };
 
@@ -165,6 +165,7 @@ impl QuicNetwork {
         let caller = Caller {
             peer: self.shared.local.as_peer(),
             role: Some(self.shared.trust.watch().current().name().subject.role()),
+            rights: Rights::MEMBER,
             deadline: ctx.deadline,
             trace: ctx.trace,
         };

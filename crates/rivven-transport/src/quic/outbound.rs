@@ -6,7 +6,6 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-use rivven_transport_pki::internal::TlsCredentials as _;
 use rivven_transport_rpc::Class;
 use rivven_types::internal::lock;
 use tokio::{

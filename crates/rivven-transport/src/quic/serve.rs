@@ -16,7 +16,7 @@ use rivven_transport_rpc::{
     CalledPartition, Caller, Class, MAX_CALL_TIME, Method as _, PeerIdentity, Rejection, TaskGroup,
     TraceContext,
     admission::MemoryPermit,
-    internal::{Dispatch as _, failures, max_frame},
+    internal::{failures, max_frame},
 };
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -34,7 +34,7 @@ use super::{
     write::{Outbox, Outgoing},
 };
 use crate::{
-    identity::{CertificateRecord, Principal, Role},
+    identity::{CertificateRecord, Rights, Role},
     issuer::Renew,
     limits::READ_CHUNKS,
 };
@@ -46,10 +46,10 @@ pub(super) struct ServedStream {
     role: Role,
     /// The peer's certificate had expired when it connected.
     expired: bool,
-    /// The peer as sender of requests, unless it is a member.
-    principal: Option<Arc<Principal>>,
+    /// Permissions in the certificate of the peer.
+    rights: Rights,
     /// Certificate of the peer.
-    certificate: Option<Arc<CertificateRecord>>,
+    certificate: Arc<CertificateRecord>,
     class: Class,
     /// Tasks for the handlers of a program.
     tasks: TaskGroup,
@@ -91,6 +91,8 @@ impl ServedStream {
     pub(super) fn new(
         shared: &Arc<Shared>,
         (peer, role, expired): (&PeerIdentity, Role, bool),
+        rights: Rights,
+        certificate: Arc<CertificateRecord>,
         class: Class,
         tasks: &TaskGroup,
     ) -> Self {
@@ -99,24 +101,11 @@ impl ServedStream {
             peer: peer.clone(),
             role,
             expired,
-            principal: None,
-            certificate: None,
+            rights,
+            certificate,
             class,
             tasks: tasks.clone(),
             limits: Arc::default(),
-        }
-    }
-
-    /// Names the sender of the requests to their handlers.
-    pub(super) fn sent_by(
-        self,
-        principal: Option<Arc<Principal>>,
-        certificate: Arc<CertificateRecord>,
-    ) -> Self {
-        Self {
-            principal,
-            certificate: Some(certificate),
-            ..self
         }
     }
 
@@ -258,7 +247,7 @@ impl ServedStream {
         {
             return Err(rejection);
         }
-        match &self.principal {
+        match self.rights.sender() {
             Some(client) => self.shared.router.take_request(method, client, len),
             None => Ok(None),
         }
@@ -276,14 +265,14 @@ impl ServedStream {
         }
         let caller = (self.role, self.expired);
         let refused = self.shared.router.refuse(method, self.class, caller, len);
-        refused.or_else(|| {
-            let certificate = self.certificate.as_ref().filter(|_| method == Renew::ID)?;
-            self.shared.refuse_renewal(certificate)
-        })
+        if refused.is_none() && method == Renew::ID {
+            return self.shared.refuse_renewal(&self.certificate);
+        }
+        refused
     }
 
     fn record_refusal(&self, method: u16, rejection: &Rejection) {
-        let client = self.principal.as_deref();
+        let client = self.rights.sender().map(Arc::as_ref);
         let router = &self.shared.router;
         router.record_refused_call(method, self.class.name(), client, rejection);
     }
@@ -306,14 +295,11 @@ impl ServedStream {
         let caller = Caller {
             peer: self.peer.clone(),
             role: Some(self.role),
+            rights: self.rights.clone(),
             deadline,
             trace,
         };
-        let handling = self.shared.router.begin(caller, head.method, body);
-        let mut handler = match &self.principal {
-            Some(principal) => Arc::clone(principal).scope(handling).boxed(),
-            None => handling.boxed(),
-        };
+        let mut handler = self.shared.router.begin(caller, head.method, body).boxed();
         if self.shared.router.may_compute(head.method) {
             handler = on_own_task(handler, self.tasks.clone()).boxed();
         }

@@ -5,7 +5,7 @@ use std::{io, sync::Arc};
 use bytes::Bytes;
 use rivven_transport_rpc::{
     Caller, PeerIdentity, TaskGroup, TransferPipe,
-    internal::{ChunkWriter, Dispatch as _, TransferCheck, transfer_pipe},
+    internal::{ChunkWriter, TransferCheck, transfer_pipe},
 };
 use tokio::{
     sync::Semaphore,
@@ -20,7 +20,7 @@ use super::{
     shared::Shared,
 };
 use crate::{
-    identity::{Principal, Role},
+    identity::{Rights, Role},
     limits::{HELLO_TIMEOUT, TRANSFER_PERMIT_TIMEOUT},
 };
 
@@ -83,8 +83,8 @@ pub(super) struct Receiving {
     pub(super) shared: Arc<Shared>,
     pub(super) peer: PeerIdentity,
     pub(super) role: Role,
-    /// Sender, unless it is a member.
-    pub(super) sender: Option<Arc<Principal>>,
+    /// Permissions in the certificate of the peer.
+    pub(super) rights: Rights,
     pub(super) expired: bool,
     /// Permits for concurrent transfers.
     pub(super) permits: Arc<Semaphore>,
@@ -96,7 +96,6 @@ impl Receiving {
         let permit = Arc::clone(&self.permits).acquire_owned();
         let mut check = TransferCheck {
             role: self.role,
-            sender: self.sender.clone(),
             expired: self.expired,
             closing: self.shared.is_closing(),
             over_limit: false,
@@ -104,6 +103,7 @@ impl Receiving {
         let caller = Caller {
             peer: self.peer.clone(),
             role: Some(self.role),
+            rights: self.rights.clone(),
             deadline: Instant::now() + HELLO_TIMEOUT,
             trace: None,
         };

@@ -4,8 +4,8 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use rivven_crypto::Provider;
-use rivven_transport_pki::internal::{TlsCredentials as _, validity};
-use rivven_transport_rpc::{Router, internal::Dispatch as _};
+use rivven_transport_pki::internal::validity;
+use rivven_transport_rpc::Router;
 use rustls::{
     DistinguishedName, RootCertStore, SignatureScheme,
     client::{

@@ -5,7 +5,7 @@ use std::{fs, path::Path, time::Duration};
 use rivven_crypto::Provider;
 use rivven_transport_pki::{
     identity::{CertificateName, Validity},
-    internal::{ReloadFiles as _, TlsCredentials as _, attempt_at, now, remind},
+    internal::{attempt_at, now, remind},
     issuer::{Issuer, Renew, RenewError, RenewRequest, Renewer, remind_at},
 };
 use rivven_transport_rpc::{Outcome, TaskGroup};

@@ -14,7 +14,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use rivven_crypto::SigningKey;
 use rivven_transport_pki::{
     identity::{CertificateName, Validity},
-    internal::{TokenContent as _, WallClock, make as make_request, unchecked},
+    internal::{WallClock, make as make_request, unchecked},
     join::{
         Join, JoinRequest, JoinToken, KeyHash, MemoryLedger, TokenId, TokenLedger, TokenRefusal, TokenSpec,
     },

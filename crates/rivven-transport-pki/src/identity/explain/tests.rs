@@ -7,7 +7,6 @@ use rcgen::{BasicConstraints, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod
 use rivven_crypto::SigningKey;
 
 use super::super::{IdentityError, NodeIdentity, Validity};
-use crate::identity::credentials::TlsCredentials as _;
 
 const URI: &str = "rivven://7d1f7a52-6f0e-4c1e-9b1d-0c7f6f5a1b11/node/1";
 const DAY: Duration = Duration::from_hours(24);

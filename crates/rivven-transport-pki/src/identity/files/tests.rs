@@ -9,7 +9,6 @@ use super::super::{
     issue_node, write_cluster,
 };
 use super::{Files, NEXT_KEY_FILE};
-use crate::identity::{credentials::TlsCredentials as _, watch::ReloadFiles as _};
 
 /// Writes a new version of a `kubernetes.io/tls` secret like a kubelet: into its own directory, to which a
 /// symbolic link then points.

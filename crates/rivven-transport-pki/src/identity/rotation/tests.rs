@@ -7,7 +7,7 @@ use rivven_crypto::KeyKind;
 use super::*;
 use crate::identity::{
     CERT_FILE, IdentityWatch, KEY_FILE, KeyGrant, KeyGrants, Label, NodeIdentity, SanTemplate,
-    credentials::TlsCredentials as _, holder::access_of, issue_client, issue_to, write_cluster_with,
+    holder::access_of, issue_client, issue_to, write_cluster_with,
 };
 
 /// Directory of an authority with two nodes, a restricted client and an operator.

@@ -1,4 +1,4 @@
-//! [`TokenContent`]: the operations that a new node performs with its join token to get its first certificate.
+//! Operations that a new node performs with its join token to get its first certificate.
 
 use rivven_crypto::{SigningKey, boundaries_on_lines, sha256};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
@@ -10,38 +10,26 @@ use crate::{
 };
 
 /// Methods of a [`JoinToken`] that only the joining node needs.
-pub trait TokenContent {
+impl JoinToken {
     /// SHA-256 fingerprint of the certificate authority that the joining node trusts. The issuer (the member that signs
     /// the new node's certificate) must present a certificate from this authority.
-    fn authority(&self) -> &[u8; 32];
+    #[doc(hidden)]
+    pub fn authority(&self) -> &[u8; 32] {
+        &self.authority
+    }
 
     /// One-time secret that the joining node presents in exchange for its certificate.
-    fn secret(&self) -> &JoinSecret;
+    #[doc(hidden)]
+    pub fn secret(&self) -> &JoinSecret {
+        &self.secret
+    }
 
     /// Builds the request that redeems this token for a certificate. The certificate is requested for `key`.
     ///
     /// # Errors
     /// The key cannot sign.
-    fn request(&self, key: &SigningKey) -> Result<JoinRequest, IdentityError>;
-
-    /// Returns the CA certificate whose fingerprint is in the token, if the PEM list `authorities` contains it.
-    ///
-    /// All other certificates in the list are ignored. The list comes from the member that has answered the join
-    /// request, and the token vouches for only one CA. That member must not be able to make the joining node trust
-    /// further CAs.
-    fn pinned<'a>(&self, authorities: &'a str) -> Option<&'a str>;
-}
-
-impl TokenContent for JoinToken {
-    fn authority(&self) -> &[u8; 32] {
-        &self.authority
-    }
-
-    fn secret(&self) -> &JoinSecret {
-        &self.secret
-    }
-
-    fn request(&self, key: &SigningKey) -> Result<JoinRequest, IdentityError> {
+    #[doc(hidden)]
+    pub fn request(&self, key: &SigningKey) -> Result<JoinRequest, IdentityError> {
         Ok(JoinRequest {
             node: self.node(),
             secret: self.secret.clone(),
@@ -49,7 +37,13 @@ impl TokenContent for JoinToken {
         })
     }
 
-    fn pinned<'a>(&self, authorities: &'a str) -> Option<&'a str> {
+    /// Returns the CA certificate whose fingerprint is in the token, if the PEM list `authorities` contains it.
+    ///
+    /// All other certificates in the list are ignored. The list comes from the member that has answered the join
+    /// request, and the token vouches for only one CA. That member must not be able to make the joining node trust
+    /// further CAs.
+    #[doc(hidden)]
+    pub fn pinned<'a>(&self, authorities: &'a str) -> Option<&'a str> {
         let is_pinned = |section: &&str| {
             CertificateDer::from_pem_slice(boundaries_on_lines(section).as_bytes())
                 .is_ok_and(|certificate| sha256(&certificate) == self.authority)

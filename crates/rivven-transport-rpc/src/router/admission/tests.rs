@@ -7,8 +7,7 @@ use tokio::{sync::watch, task::JoinSet};
 use super::*;
 use crate::{
     BootEpoch, CallError, Caller, Class, InstanceId, Method, Outcome, PeerIdentity, Router,
-    identity::{Access, AccessRole, KeyGrant, Role, Roles},
-    internal::Dispatch as _,
+    identity::{Access, AccessRole, KeyGrant, Principal, Role, Roles},
     methods,
 };
 
@@ -76,8 +75,7 @@ impl Node {
         self.handled.load(Ordering::Relaxed)
     }
 
-    /// Calls as a member, unless a principal is in scope.
-    async fn call_as_current<M: Method>(&self, name: &str, len: usize) -> Result<Bytes, Rejection> {
+    async fn call_as<M: Method>(&self, rights: Rights, name: &str, len: usize) -> Result<Bytes, Rejection> {
         let peer = PeerIdentity {
             node: 1,
             instance: InstanceId::from_bytes([1; 16]),
@@ -87,6 +85,7 @@ impl Node {
         let caller = Caller {
             peer,
             role: Some(Role::Client),
+            rights,
             deadline,
             trace: None,
         };
@@ -95,9 +94,7 @@ impl Node {
     }
 
     async fn call<M: Method>(&self, client: &str, len: usize) -> Result<Bytes, Rejection> {
-        principal(client)
-            .scope(self.call_as_current::<M>("own", len))
-            .await
+        self.call_as::<M>(Rights::of(principal(client)), "own", len).await
     }
 
     /// Answers that `client` gets and does not read, until a call fails.
@@ -149,8 +146,8 @@ async fn a_method_without_a_declaration_needs_the_grant_of_its_name() {
         (AccessRole::Client, &[("", false)], false),
         (AccessRole::Client, &[("rivven/methods/of/", true)], false),
     ] {
-        let call = node.call_as_current::<OfProgram>("own", 1);
-        let answer = principal_with("a", role, grants).scope(call).await;
+        let rights = Rights::of(principal_with("a", role, grants));
+        let answer = node.call_as::<OfProgram>(rights, "own", 1).await;
         let seen = (
             answer.err().map(|refusal| refusal.code),
             node.handled.swap(0, Ordering::Relaxed),
@@ -167,27 +164,24 @@ async fn a_method_without_a_declaration_needs_the_grant_of_its_name() {
 #[tokio::test(start_paused = true)]
 async fn no_handler_runs_without_the_grant() {
     let node = Node::new();
-    let foreign = principal("a").scope(node.call_as_current::<Fetch>("foreign", 1));
+    let foreign = node.call_as::<Fetch>(Rights::of(principal("a")), "foreign", 1);
     assert_eq!(foreign.await.unwrap_err().code, "not-granted");
     assert_eq!(node.handled(), 0);
     node.call::<Fetch>("a", 1).await.unwrap();
-    node.call_as_current::<Fetch>("foreign", 1).await.unwrap();
+    node.call_as::<Fetch>(Rights::MEMBER, "foreign", 1).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn rights_hold_in_a_task_that_the_handler_spawns() {
     let node = Node::new();
-    node.router
-        .register_with_rights::<Change, _, _>(async |_, rights, _| {
-            let tasks = crate::TaskGroup::current();
-            let check = tasks.spawn(async move {
-                let name = rights
-                    .scope(async { Principal::current().unwrap().name.clone() })
-                    .await;
-                format!("{name} {}", rights.allows_keys("files/foreign", false))
-            });
-            Ok(check.await.unwrap().unwrap())
+    node.router.register::<Change, _, _>(async |caller: Caller, _| {
+        let tasks = crate::TaskGroup::current();
+        let check = tasks.spawn(async move {
+            let rights = caller.rights;
+            format!("{} {}", rights.name(), rights.allows_keys("files/foreign", false))
         });
+        Ok(check.await.unwrap().unwrap())
+    });
     let answer = node.call::<Change>("a", 1).await.unwrap();
     assert_eq!(postcard::from_bytes::<String>(&answer).unwrap(), "a false");
 }
@@ -212,7 +206,7 @@ async fn unread_answers_stop_only_the_services_of_their_client() {
     let began = Instant::now();
     node.call::<Fetch>("b", MIB).await.unwrap();
     node.call::<Renew>("a", MIB).await.unwrap();
-    node.call_as_current::<Fetch>("own", MIB).await.unwrap();
+    node.call_as::<Fetch>(Rights::MEMBER, "own", MIB).await.unwrap();
     assert_eq!(began.elapsed(), Duration::ZERO);
     drop(unread);
     assert_eq!(node.router.admission().memory_used(), 0);
@@ -226,19 +220,34 @@ async fn large_unread_answers_of_the_core_are_limited_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_inside_a_call_uses_the_memory_of_the_outer_one() {
+async fn a_call_that_a_handler_makes_to_its_node_takes_no_further_memory() {
     let node = Node::new();
-    let admission = node.router.admission();
-    let cost = Cost::READ.building(MIB);
+    let admission = node.router.admission().clone();
+    node.router
+        .register::<Poll, _, _>(move |_, _| std::future::ready(Ok(admission.memory_used().to_string())));
+    let rights = Rights::of(principal("a"));
     let deadline = Instant::now() + Duration::from_secs(10);
-    let measure = || async { Ok::<_, Rejection>((admission.memory_used(), Bytes::new())) };
-    let single = || admission.serve(cost, 0, deadline, measure);
-    let nested = admission.serve(cost, 0, deadline, single);
+    let inner = || async {
+        let answer = node.call_as::<Poll>(Rights::MEMBER, "own", 0).await?;
+        Ok::<_, Rejection>(((), answer))
+    };
+    let cost = Cost::READ.building(MIB);
+    let outer = node.router.admission().serve(&rights, cost, 0, deadline, inner);
 
-    let (used_by_single, _) = principal("a").scope(single()).await.unwrap();
-    let (used_by_nested, _) = principal("a").scope(nested).await.unwrap();
-    assert!(used_by_single >= MIB);
+    let ((), used_by_nested) = outer.await.unwrap();
+    let used_by_single = node.call::<Poll>("a", 0).await.unwrap();
+    let text: &str = postcard::from_bytes(&used_by_single).unwrap();
+    assert!(text.parse::<usize>().unwrap() >= MIB);
     assert_eq!(used_by_nested, used_by_single);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_without_a_certificate_has_no_grant() {
+    let node = Node::new();
+    let rights = Rights::without_certificate(([192, 0, 2, 1], 1).into());
+    let refusal = node.call_as::<Fetch>(rights, "own", 1).await.unwrap_err();
+    assert_eq!(refusal.code, "not-granted");
+    assert_eq!(node.handled(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -320,7 +329,7 @@ async fn appends_beyond_the_quota_of_their_client_are_refused_before_the_handler
     assert_eq!(node.handled(), 2);
 
     node.call::<Append>("b", 1).await.unwrap();
-    node.call_as_current::<Append>("own", 1).await.unwrap();
+    node.call_as::<Append>(Rights::MEMBER, "own", 1).await.unwrap();
     sleep(Duration::from_millis(500)).await;
     node.call::<Append>("a", 1).await.unwrap();
 }

@@ -3,9 +3,8 @@
 use super::{
     Admission, MemoryPermit, SMALL_BYTES,
     budget::{Holder, Purpose},
-    client_name,
 };
-use crate::method::declaration::Tier;
+use crate::{identity::Rights, method::declaration::Tier};
 
 /// Reservation whose size follows what a watch keeps alive. Dropping it releases the memory.
 ///
@@ -21,13 +20,13 @@ impl Default for WatchMemory {
 }
 
 impl WatchMemory {
-    /// Empty reservation in the share that all watches of the current [`Principal`](crate::identity::Principal) have.
+    /// Empty reservation in the share that all watches of the sender with `rights` have.
     ///
     /// A slow reader keeps its memory for long. So the watches of callers fill only the part of the budget that
     /// services may use, and leave the rest to the calls for keys.
     #[must_use]
-    pub fn of_caller(admission: &Admission) -> Self {
-        let holder = Holder::new(&client_name(), Tier::Service, Purpose::Watches);
+    pub fn of_caller(admission: &Admission, rights: &Rights) -> Self {
+        let holder = Holder::new(rights.name(), Tier::Service, Purpose::Watches);
         Self(admission.0.budget.empty_permit(holder))
     }
 
@@ -104,8 +103,8 @@ mod tests {
     #[test]
     fn a_watch_beyond_the_share_of_its_caller_waits_unless_it_is_small() {
         let admission = admission();
-        let mut slow = WatchMemory::of_caller(&admission);
-        let mut next = WatchMemory::of_caller(&admission);
+        let mut slow = WatchMemory::of_caller(&admission, &Rights::MEMBER);
+        let mut next = WatchMemory::of_caller(&admission, &Rights::MEMBER);
         assert!(slow.try_set(6 * MIB));
         assert!(!next.try_set(MIB));
         assert!(next.try_set(SMALL_BYTES));

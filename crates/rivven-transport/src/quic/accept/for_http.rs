@@ -5,8 +5,7 @@ use std::{io, net::SocketAddr, sync::Arc};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
-    ByteStream, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer,
-    internal::{AcceptTls, Dispatch as _},
+    ByteStream, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer, internal::AcceptTls,
 };
 use rustls::{
     DistinguishedName, SignatureScheme,
@@ -77,7 +76,7 @@ impl EndpointTls {
         self.0.authorise(&certified, Side::Dialled)?;
         let peer = TlsPeer {
             subject: certified.name.subject.clone(),
-            principal: certified.principal.clone(),
+            principal: certified.rights.sender().cloned(),
         };
         let trust = Arc::clone(&self.0.trust);
         let lists = self.0.refused();

@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use rivven_transport_rpc::{
     MethodSpec, Outcome, TraceContext,
-    internal::{MAX_IN_FLIGHT, MAX_WAITING, TransportParts as _},
+    internal::{MAX_IN_FLIGHT, MAX_WAITING},
 };
 
 use super::*;

@@ -3,7 +3,6 @@
 use std::assert_matches;
 
 use futures_util::future::join_all;
-use rivven_transport_rpc::internal::TransportParts as _;
 use tokio::time::timeout;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! Tests of accepted and refused peers.
 
 use rivven_transport_pki::internal::unchecked;
-use rivven_transport_rpc::{LinkFault, Outcome, internal::TransportParts as _};
+use rivven_transport_rpc::{LinkFault, Outcome};
 use rivven_types::PeerAddr;
 
 use super::*;

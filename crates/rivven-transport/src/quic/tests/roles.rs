@@ -5,7 +5,6 @@ use crate::{
     identity::{Label, SanTemplate, Subject},
     tests::network::{check_role, router_for_roles},
 };
-use rivven_transport_rpc::internal::TransportParts as _;
 
 fn holder(ca: &CertificateAuthority, subject: &Subject, template: &SanTemplate) -> Transport {
     let issued = ca.issue_to(subject).unwrap();

@@ -6,7 +6,7 @@ use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
-use rivven_transport_pki::internal::{ReloadFiles as _, TlsCredentials as _, WallClock};
+use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::Outcome;
 
 use super::*;

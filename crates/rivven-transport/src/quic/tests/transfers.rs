@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use rivven_transport_rpc::{MAX_TRANSFERS, TransferCtx, TransferSpec, internal::TransportParts as _};
+use rivven_transport_rpc::{MAX_TRANSFERS, TransferCtx, TransferSpec};
 
 use super::*;
 

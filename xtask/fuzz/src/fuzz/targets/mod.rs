@@ -261,6 +261,7 @@ impl Target for RaftBody {
                 boot_epoch: BootEpoch(2),
             },
             role: Some(rivven_transport::identity::Role::Node),
+            rights: rivven_transport::identity::Rights::MEMBER,
             deadline: CallCtx::timeout(Duration::from_secs(1)).deadline,
             trace: None,
         };

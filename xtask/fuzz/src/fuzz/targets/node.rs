@@ -13,7 +13,10 @@ use rivven_admin::{AdminOptions, AdminService, AdminToken};
 use rivven_cluster::{Cluster, ClusterConfig};
 use rivven_log::{Log, LogOptions, SegmentStore};
 use rivven_state::prelude::*;
-use rivven_transport::{CallCtx, Caller, PeerIdentity, identity::Role};
+use rivven_transport::{
+    CallCtx, Caller, PeerIdentity,
+    identity::{Rights, Role},
+};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tokio::{runtime::Runtime, time::timeout};
@@ -182,6 +185,8 @@ impl Target for ClientCalls {
                 boot_epoch: sender.boot_epoch,
             },
             role: Some(Role::Client),
+            // No grant keeps an input from its handler.
+            rights: Rights::MEMBER,
             deadline: CallCtx::timeout(REQUEST_LIMIT).deadline,
             trace: None,
         };

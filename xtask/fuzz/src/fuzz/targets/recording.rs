@@ -16,7 +16,8 @@ use rivven_raft::{
 };
 use rivven_transport::{
     CallCtx, CallError, Caller, LocalIdentity, MethodSpec, Network, NodeId, PeerAddr, PeerIdentity,
-    PeerStatus, Router, Transport, identity::Role,
+    PeerStatus, Router, Transport,
+    identity::{Rights, Role},
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -75,6 +76,7 @@ impl Network for RecordingNetwork {
             let caller = Caller {
                 peer: self.peer_of(self.local.node),
                 role: Some(Role::Node),
+                rights: Rights::MEMBER,
                 deadline: ctx.deadline,
                 trace: None,
             };

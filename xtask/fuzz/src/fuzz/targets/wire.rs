@@ -6,7 +6,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use rivven_transport::{
     CallCtx, Caller, PeerIdentity, Router, fuzzing,
-    identity::{CertificateAuthority, NodeIdentity, Role, request_key},
+    identity::{CertificateAuthority, NodeIdentity, Rights, Role, request_key},
     issuer::{Issuer, RenewRequest, RenewResponse},
     join::{JoinRequest, JoinResponse, JoinSecret, JoinToken, MemoryLedger, TokenId, TokenSpec},
 };
@@ -263,9 +263,9 @@ impl Issuing {
     fn certified(&self, input: &[u8]) -> Option<bool> {
         let (method, body) = input.split_first()?;
         // A caller without a certificate has no node id and no role.
-        let (node, role) = match *method {
-            JOIN => (0, None),
-            _ => (2, Some(Role::Node)),
+        let (node, role, rights) = match *method {
+            JOIN => (0, None, Rights::without_certificate(([192, 0, 2, 1], 1).into())),
+            _ => (2, Some(Role::Node), Rights::MEMBER),
         };
         let sender = local(node);
         let caller = Caller {
@@ -275,6 +275,7 @@ impl Issuing {
                 boot_epoch: sender.boot_epoch,
             },
             role,
+            rights,
             deadline: CallCtx::timeout(std::time::Duration::from_secs(1)).deadline,
             trace: None,
         };
