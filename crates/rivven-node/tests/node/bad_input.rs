@@ -14,7 +14,7 @@ use rivven_transport::identity::{
     write_cluster,
 };
 
-use crate::support::{LIMIT, cluster, fails, options, prints, program, until};
+use crate::support::{LIMIT, cluster, fails, options, prints, program, snapshot, until};
 
 /// Node with a valid configuration, in which each test breaks something.
 struct Fixture {
@@ -76,20 +76,22 @@ fn wrong_usage_ends_with_code_2() {
         let ended = program(args).output().unwrap();
         assert_eq!(ended.status.code(), Some(2), "{args:?}");
     }
-    prints(&mut program(["--help"]));
+}
+
+#[test]
+fn the_help_groups_the_commands_and_shows_examples() {
+    snapshot("help", &prints(&mut program(["--help"])));
+    snapshot("help-of-a-command", &prints(&mut program(["kv", "get", "-h"])));
 }
 
 #[test]
 fn configuration_mistakes_show_their_place() {
     let fixture = Fixture::new();
-    let path = fixture.config_path();
-    let good = fs::read_to_string(&path).unwrap();
-    let misspelled = good.replace("election_timeout_min_ms", "election_timout_min_ms");
-    fs::write(&path, misspelled).unwrap();
-    let printed = fixture.run_fails(2, "config-unknown-key");
-    assert!(
-        printed.contains("config.yaml:") && printed.contains("did you mean `election_timeout_min_ms`?"),
-        "{printed}"
+    let misspelled = "cluster:\n  node_id: 1\n  raft:\n    election_timout_min_ms: 200\n";
+    fs::write(fixture.config_path(), misspelled).unwrap();
+    snapshot(
+        "config-misspelled-key",
+        &fixture.run_fails(2, "config-unknown-key"),
     );
 }
 
@@ -100,13 +102,13 @@ fn a_missing_file_and_a_wrong_variable_are_named() {
         2,
         "config-unreadable",
     );
-    assert!(printed.contains("no-such.yaml"), "{printed}");
+    snapshot("config-missing-file", &printed);
     let fixture = Fixture::new();
     let name = "RIVVEN_CLUSTER__RAFT__ELECTION_TIMOUT_MIN_MS";
     let mut check = program(["config", "check"]);
     check.arg(fixture.config_path()).env(name, "200");
     let printed = fails(&mut check, 2, "config-unknown-key");
-    assert!(printed.contains(name), "{printed}");
+    snapshot("config-misspelled-variable", &printed);
 }
 
 #[test]
@@ -114,7 +116,7 @@ fn a_log_filter_that_is_none_is_refused() {
     let fixture = Fixture::new();
     let mut run = program(["run", "--config"]);
     run.arg(fixture.config_path()).env("RIVVEN_LOG", "info,=,=");
-    fails(&mut run, 2, "bad-log-filter");
+    snapshot("bad-log-filter", &fails(&mut run, 2, "bad-log-filter"));
 }
 
 #[test]
@@ -122,10 +124,7 @@ fn missing_certificates_name_the_command_that_makes_them() {
     let fixture = Fixture::new();
     fixture.change(|config| config.tls_dir = None);
     let printed = fixture.run_fails(2, "identity-missing");
-    assert!(
-        printed.contains("rivven-node cert init --nodes 1,2,3 --out DIR"),
-        "{printed}"
-    );
+    snapshot("run-without-certificates", &printed);
     assert!(
         !fixture.data_dir().exists(),
         "a node that cannot start leaves nothing behind"
@@ -168,7 +167,7 @@ fn certificates_that_do_not_fit_are_refused() {
 
     fixture.change(|config| config.tls_dir = Some(other.join(node_dir_name(2))));
     let printed = fixture.run_fails(2, "node-id-mismatch");
-    assert!(printed.contains("node 2"), "{printed}");
+    snapshot("run-with-certificate-of-other-node", &printed);
 }
 
 #[test]

@@ -14,7 +14,7 @@ use rivven_node::{
     harness::{Harness, History, Load, LoadOptions, NodeProcess, NodeSpec, Outcome, STOP_GRACE, token_path},
 };
 
-use crate::support::{LIMIT, cluster, options, prints, program, ready, said, until};
+use crate::support::{LIMIT, cluster, fails, options, prints, program, ready, said, snapshot, until};
 use crate::{monitoring, tokens};
 
 #[test]
@@ -61,6 +61,13 @@ fn check(harness: &Harness, words: &str, code: i32, parts: &[&str]) {
     }
 }
 
+/// Standard error of a command that asks node 1, and that must fail with the error `code` and exit code 1.
+#[track_caller]
+fn refused(harness: &Harness, words: &str, code: &str) -> String {
+    let admin = harness.node(1).unwrap().spec().admin.to_string();
+    fails(program(words.split(' ')).args(["--admin", &admin]), 1, code)
+}
+
 /// Writes of a single node survive SIGTERM and SIGKILL, and `status` shows its state.
 #[tokio::test]
 async fn a_node_keeps_its_data_and_its_identity() {
@@ -94,7 +101,10 @@ async fn a_node_keeps_its_data_and_its_identity() {
     );
     partitions_are_managed_from_the_shell(&harness);
     harness.stop_all().await.unwrap();
-    check(&harness, "status", 1, &["error[node-unreachable]", "help: "]);
+    snapshot(
+        "status-without-node",
+        &refused(&harness, "status", "node-unreachable"),
+    );
 }
 
 /// Commands for topics, nodes, rebalances and the ring.
@@ -254,29 +264,19 @@ async fn a_promised_write_that_is_missing_or_altered_is_counted_as_lost() {
 #[tokio::test]
 async fn a_state_that_the_cluster_lacks_cannot_be_changed() {
     let harness = cluster(1).await;
-    for command in [
+    let commands = [
         "state skip bank 7",
         "state skip bank 7 --lose-acknowledged",
         "state delete bank",
-    ] {
-        check(
-            &harness,
-            command,
-            1,
-            &["error[state-unknown]", "no state \"bank\""],
-        );
-    }
+    ];
+    let errors = commands.map(|words| refused(&harness, words, "state-unknown"));
+    snapshot("state-unknown", &errors.concat());
 }
 
 #[tokio::test]
 async fn a_feature_level_is_shown_and_finalised_from_the_command_line() {
     let harness = cluster(1).await;
-    check(
-        &harness,
-        "feature finalize rivven 11",
-        1,
-        &["error[feature-not-supported]"],
-    );
+    refused(&harness, "feature finalize rivven 11", "feature-not-supported");
     // A new cluster begins with the newest level, perhaps a moment after it is ready.
     let (text, code) = ask(&harness, "feature finalize rivven 1");
     assert!(text.starts_with("level ") && code == Some(0), "{text}");
@@ -307,13 +307,11 @@ async fn members_are_shown_planned_and_changed_from_the_command_line() {
         Ok(())
     })
     .await;
-    check(
-        &harness,
-        "member remove 1 --plan",
-        1,
-        &["error[no-successor]", "help: start or add one first"],
+    snapshot(
+        "member-remove-last",
+        &refused(&harness, "member remove 1 --plan", "no-successor"),
     );
-    check(&harness, "member promote 9", 1, &["error[unknown-member]"]);
+    refused(&harness, "member promote 9", "unknown-member");
     check(
         &harness,
         "member add 2 --role observer",
@@ -333,7 +331,7 @@ async fn members_are_shown_planned_and_changed_from_the_command_line() {
     check(&harness, list, 0, &["1 of 1 voters live"]);
     check(&harness, "member promote 2", 0, &["make node 2 a voter", "done"]);
     check(&harness, list, 0, &["2 of 2 voters live"]);
-    check(&harness, "member replace 2", 1, &["error[member-lives]"]);
+    refused(&harness, "member replace 2", "member-lives");
     remove_and_revoke(&harness);
     harness.client(1).unwrap().put("k", "v".into()).await.unwrap();
 }
@@ -353,11 +351,9 @@ fn remove_and_revoke(harness: &Harness) {
         0,
         &["certificates are revoked"],
     );
-    check(
-        harness,
-        "member remove 7 --revoke",
-        1,
-        &["unknown-member", "cert revoke --node 7"],
+    snapshot(
+        "member-remove-unknown",
+        &refused(harness, "member remove 7 --revoke", "unknown-member"),
     );
     check(harness, "cert list", 0, &["the node was removed", "node/2"]);
     // Nothing was revoked that exists, so this must not look like a success.

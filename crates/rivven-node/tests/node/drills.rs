@@ -13,7 +13,7 @@ use rivven_admin::{AdminOptions, AdminService, AdminToken};
 use rivven_cluster::{Cluster, ClusterConfig, DataPlane, Lead, Release, Replica};
 use rivven_node::harness::{Harness, token_path};
 
-use crate::support::{LIMIT, fails, options, prints, program, said, until};
+use crate::support::{LIMIT, fails, options, prints, program, said, snapshot, until};
 
 #[tokio::test]
 async fn a_backup_goes_through_pipes_into_a_volume() {
@@ -77,10 +77,7 @@ fn restore_from_pipes(dir: &Path, config: &Path, backup: &[u8]) {
         1,
         "backup-compressed",
     );
-    assert!(
-        said.contains("from standard input is compressed with gzip"),
-        "{said}"
-    );
+    snapshot("snapshot-verify-compressed", &said);
     prints(&mut with_input("cert init --nodes 1 --out certs", b""));
     let restore = |target: &str, input: &[u8]| {
         let mut command = with_input(

@@ -4,7 +4,7 @@ use std::{fs, path::Path, process::Command};
 
 use rivven_node::harness::Harness;
 
-use crate::support::{LIMIT, options, prints, program, said};
+use crate::support::{LIMIT, options, prints, program, said, snapshot};
 
 fn found(data_dir: &Path, wait: &str) -> Command {
     let mut command = program(["found", "--wait", wait, "--data-dir"]);
@@ -20,10 +20,8 @@ async fn one_command_founds_a_cluster_whose_certificates_have_no_permit() {
     }
     let data_dir = harness.node(2).unwrap().spec().data_dir.clone();
     let (text, code) = said(found(&data_dir, "1s").output().unwrap());
-    assert!(
-        text.contains("waiting up to 1s") && text.contains("error[not-founded]"),
-        "{text}"
-    );
+    assert!(text.contains("error[not-founded]"), "{text}");
+    snapshot("found-without-node", &text);
     assert_eq!(code, Some(1));
     assert!(!data_dir.join("found.order").exists());
 

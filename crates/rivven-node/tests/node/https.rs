@@ -6,7 +6,7 @@ use rivven_cluster::ClientConfig;
 use rivven_node::{client::AdminClient, harness::Harness};
 use tokio::time::{Instant, timeout};
 
-use crate::support::{LIMIT, curl, fails, options, prints, program, until};
+use crate::support::{LIMIT, curl, fails, options, prints, program, snapshot, until};
 
 /// Node whose admin API other machines reach, and certificates of operators and a client.
 async fn open_node() -> (Harness, SocketAddr) {
@@ -65,7 +65,7 @@ async fn other_machines_use_tls_and_a_certificate() {
         Some(&ann),
     ));
     let refused = fails(&mut ask("", "status", None), 1, "tls-required");
-    assert!(refused.contains("https://"), "{refused}");
+    snapshot("tls-required", &refused);
     fails(&mut ask("https://", "status", Some(&app)), 1, "role-not-allowed");
     fails(&mut ask("https://", "status", None), 2, "no-certificate");
     fails(&mut ask("http://", "status", Some(&ann)), 2, "no-certificate");

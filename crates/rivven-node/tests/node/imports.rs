@@ -4,7 +4,7 @@ use std::{fs, io::Read as _, process::Stdio};
 
 use crate::{
     streams::Shell,
-    support::{fails, prints},
+    support::{fails, prints, snapshot},
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -12,6 +12,7 @@ async fn imports_store_everything_once_and_a_blocked_pipe_does_not_keep_a_consum
     let mut shell = Shell::start(1).await;
     resumed_records(&shell);
     noted_progress(&shell);
+    saved_text(&shell);
     copied_keys(&shell);
     keys_of_consul(&shell);
     #[cfg(unix)]
@@ -22,15 +23,12 @@ async fn imports_store_everything_once_and_a_blocked_pipe_does_not_keep_a_consum
 
 fn resumed_records(shell: &Shell) {
     let input = b"{\"value\":\"a\",\"partition\":0}\n \n{\"value\":\"b\",\"partition\":2}\n";
-    let failed = shell
-        .client("app", "produce orders --json", input)
-        .output()
-        .unwrap();
-    let said = String::from_utf8(failed.stderr).unwrap();
-    assert!(
-        said.contains("line 3 has failed, and 1 record is stored"),
-        "{said}"
+    let said = fails(
+        &mut shell.client("app", "produce orders --json", input),
+        1,
+        "unknown-partition",
     );
+    snapshot("produce-fails-midway", &said);
     let resumed = format!("produce orders --json -p 0 {}", said.split('`').nth(1).unwrap());
     for other in [&b""[..], b"{\"value\":\"b\"}"] {
         fails(&mut shell.client("app", &resumed, other), 2, "bad-parameter");
@@ -57,7 +55,7 @@ fn noted_progress(shell: &Shell) {
         1,
         "records-too-large",
     );
-    assert!(said.contains("at line 2"), "{said}");
+    snapshot("produce-with-progress-too-large", &said);
     for input in ["a\nb\n", "a\nb\n", "a\nb\nc\n"] {
         shell.app(command, input.as_bytes());
     }
@@ -74,6 +72,15 @@ fn noted_progress(shell: &Shell) {
         );
     }
     assert_eq!(shell.app("consume noted -e", b""), "a\nb\nc\n");
+}
+
+/// Text in UTF-16 is converted up to its first invalid line, which is not stored.
+fn saved_text(shell: &Shell) {
+    prints(&mut shell.admin("topic create saved --partitions 1 --replication-factor 1"));
+    let input = b"\xff\xfe\xe9\0\r\0\n\0\0\xd8a\0\n\0";
+    let said = fails(&mut shell.client("app", "produce saved", input), 2, "bad-record");
+    snapshot("produce-invalid-utf-16", &said);
+    assert_eq!(shell.app("consume saved -e", b""), "é\n");
 }
 
 /// A run whose output is not read blocks after a round is stored, and before it notes that.

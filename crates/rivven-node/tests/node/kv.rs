@@ -13,7 +13,7 @@ use rivven_node::harness::Harness;
 use crate::{
     locks,
     remote::{self, Laptop},
-    support::{self, cluster, prints, program},
+    support::{self, cluster, prints, program, snapshot},
 };
 
 /// Cluster, and the certificate of a client.
@@ -103,7 +103,7 @@ async fn keys_are_set_read_watched_and_removed_from_outside() {
     let mut fixture = Fixture::start().await;
     let laptop = Laptop::new(&fixture.harness.dir().join("tls"), &fixture.nodes);
     let absent = fixture.fails(&["get", "greeting"], 1, "key-not-found");
-    assert!(absent.contains("there is no key greeting"), "{absent}");
+    snapshot("kv-get-missing", &absent);
     assert_eq!(
         fixture.prints(&["put", "greeting", "hello"]),
         "greeting is at revision 1\n"
@@ -172,6 +172,43 @@ async fn keys_are_set_read_watched_and_removed_from_outside() {
     locks::keys_are_changed_together_and_end_with_their_lease(&laptop);
     locks::a_command_runs_while_its_lock_is_held(&laptop);
     fixture.harness.stop_all().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_semicolon_in_a_name_stays_in_the_cause() {
+    let harness = cluster(1).await;
+    let laptop = Laptop::of(&harness);
+    let command = |words: &str| {
+        let (first, rest) = words.split_once(' ').unwrap();
+        let mut command = laptop.as_holder("operator-me", first);
+        command.args(rest.split(' ').map(|word| word.replace("NAME", "a; b")));
+        command
+    };
+    let check = |words: &str, code: &str| {
+        let output = command(&format!("{words} -o json")).output().unwrap();
+        let printed: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        let error = &printed["error"];
+        assert_eq!(error["code"], code, "{words}: {error}");
+        assert!(
+            error["message"].as_str().unwrap().contains("a; b"),
+            "{words}: {error}"
+        );
+        String::from_utf8(output.stderr).unwrap()
+    };
+    let mut errors = vec![
+        check("kv get NAME", "key-not-found"),
+        check("kv delete NAME --if-revision 1", "key-not-found"),
+        check("kv delete --prefix NAME", "key-not-found"),
+        check("kv txn NAME", "bad-operation"),
+        check("kv import NAME", "bad-import"),
+        check("lock NAME", "invalid-lock-name"),
+        check("context use NAME", "unknown-context"),
+        check("snapshot verify NAME", "backup-unreadable"),
+    ];
+    prints(&mut command("kv put NAME 1"));
+    errors.push(check("kv put NAME 2 --if-absent", "key-changed"));
+    errors.push(check("kv delete --prefix NAME", "not-confirmed"));
+    snapshot("semicolon-in-name", &errors.concat());
 }
 
 #[tokio::test]

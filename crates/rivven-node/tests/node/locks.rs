@@ -12,7 +12,7 @@ use nix::{
 
 use crate::{
     remote::Laptop,
-    support::{fails, prints},
+    support::{fails, prints, snapshot},
 };
 
 /// Standard output and the exit code of the client's command `words`, in which `_` stands for a space.
@@ -47,7 +47,7 @@ pub(crate) fn keys_are_changed_together_and_end_with_their_lease(laptop: &Laptop
     check("kv list t/ --after t/1", "1 key at");
 
     let text = fails(&mut command(laptop, "kv delete --prefix t/"), 2, "not-confirmed");
-    assert!(text.contains("2 keys begin with t/"), "{text}");
+    snapshot("kv-delete-not-confirmed", &text);
     check("kv delete --prefix t/ --confirm t/", "deleted 2 keys");
 
     let lease = prints(&mut command(laptop, "kv lease grant 60s"));

@@ -10,7 +10,7 @@ use rivven_node::harness::{Harness, NodeProcess, NodeSpec, STOP_GRACE};
 
 use crate::{
     streams::Shell,
-    support::{options, program, ready, said},
+    support::{options, program, ready, said, snapshot},
 };
 
 const PROMISED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/promises/config.yaml");
@@ -50,26 +50,28 @@ fn lost_output_is_an_error() {
 
 #[test]
 fn wrong_usage_is_an_error_in_json_wherever_the_format_is_named() {
-    for (line, cause) in [
-        ("status --colour -o json", Some("'--colour'")),
-        ("-ojson kv get", Some("<KEY>")),
-        ("member remove one --output=json", Some("'one'")),
-        ("--output json kv", Some("command")),
-        ("status --colour", None),
-        ("lock --colour -- kubectl get pods -o json", None),
+    let mut objects = String::new();
+    for (line, is_json) in [
+        ("status --colour -o json", true),
+        ("-ojson kv get", true),
+        ("member remove one --output=json", true),
+        ("--output json kv", true),
+        ("status --colour", false),
+        ("lock --colour -- kubectl get pods -o json", false),
     ] {
         let output = run(&Vec::from_iter(line.split(' ')), Stdio::piped());
         assert_eq!(output.status.code(), Some(2), "{line}");
         assert!(!output.stderr.is_empty(), "{line}");
-        let Some(cause) = cause else {
-            assert_eq!(output.stdout, b"", "{line}");
-            continue;
-        };
-        let printed: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-        assert_eq!(printed["error"]["code"], "wrong-usage", "{line}");
-        let message = printed["error"]["message"].as_str().unwrap();
-        assert!(message.contains(cause), "{line}: {message}");
+        let printed = String::from_utf8(output.stdout).unwrap();
+        if is_json {
+            let object: serde_json::Value = serde_json::from_str(&printed).unwrap();
+            assert_eq!(object["error"]["code"], "wrong-usage", "{line}");
+            objects += &printed;
+        } else {
+            assert_eq!(printed, "", "{line}");
+        }
     }
+    snapshot("wrong-usage-as-json", &objects);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::{
     streams::Shell,
-    support::{LIMIT, fails, prints, said, until},
+    support::{LIMIT, fails, prints, said, snapshot, until},
 };
 
 /// Waits until a command prints `text`, and returns its output.
@@ -26,15 +26,18 @@ fn json(shell: &Shell, words: &str) -> anyhow::Result<Value> {
 }
 
 fn mistakes_are_named(shell: &Shell) {
-    for (words, text) in [
-        ("rate 1.5MiB", "1536KiB"),
-        ("move logs --from 1 --to 2", "such as orders/3"),
-        ("move lugs/0 --from 1 --to 2", "no topic `lugs`"),
-        ("move logs/9 --from 1 --to 2", "topic `logs` has no partition 9"),
-    ] {
-        let (error, _) = said(shell.admin(&format!("rebalance {words}")).output().unwrap());
-        assert!(error.contains(text), "{words}: {error}");
-    }
+    let mistakes = [
+        "rate 1.5MiB",
+        "move logs --from 1 --to 2",
+        "move lugs/0 --from 1 --to 2",
+        "move logs/9 --from 1 --to 2",
+    ];
+    let errors = mistakes.map(|words| {
+        let (error, exit) = said(shell.admin(&format!("rebalance {words}")).output().unwrap());
+        assert_ne!(exit, Some(0), "{words}: {error}");
+        error
+    });
+    snapshot("rebalance-mistakes", &errors.concat());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -22,7 +22,7 @@ use serde_json::Value;
 use self::sales::{Query, Reply, Sales, Total};
 use crate::{
     streams::Shell,
-    support::{LIMIT, connect, fails, prints, said, until},
+    support::{LIMIT, connect, fails, prints, said, snapshot, until},
 };
 
 /// Cluster with the operator `ann`.
@@ -111,7 +111,7 @@ async fn a_restored_topic_has_the_offsets_times_and_groups_of_the_saved_one() {
     );
     site.run("records verify saved");
     let error = fails(&mut site.command("records list ."), 1, "backup-not-found");
-    assert!(error.contains("but see ./saved"), "{error}");
+    snapshot("records-list-of-parent", &error);
     let (plan, _) = said(
         site.command("records restore saved --as copy --plan")
             .output()
@@ -204,7 +204,7 @@ async fn a_backup_with_records_that_the_cluster_has_lost_is_kept() {
         1,
         "backup-not-found",
     );
-    assert!(error.contains("--backup 1"), "{error}");
+    snapshot("records-restore-of-lost-records", &error);
     site.produce("orders", 10..40);
     assert!(
         site.run("records save saved --keep 1")
@@ -226,7 +226,7 @@ async fn records_from_before_and_after_an_old_disk_are_not_joined() {
         .dir
         .unwrap();
     let error = fails(site.command("records save").arg(&data), 1, "archive-unusable");
-    assert!(error.contains("the data of a node"), "{error}");
+    snapshot("records-save-into-node", &error);
     let data = data.parent().unwrap();
     for is_set_back in [false, true] {
         let node = site.0.0.node_mut(1).unwrap();

@@ -8,7 +8,7 @@ use rivven_transport::identity::{
     CertificateAuthority, CertificateName, Label, Subject, Validity, subject_dir_name, write_cluster,
 };
 
-use crate::support::{fails, prints, program};
+use crate::support::{fails, prints, program, snapshot};
 
 /// Machine of an operator: a directory with a certificate, and the file with its contexts.
 pub(crate) struct Laptop {
@@ -135,21 +135,19 @@ async fn events_arrive_as_they_happen(laptop: &Laptop, dir: &Path) {
     client.close().await;
 }
 
-/// Holder of the certificate, command, exit code, error code, and a part of the remedy.
+/// Holder of the certificate, command, exit code and error code.
 const MISTAKES: &str = "
-    client-app          | status                         | 1 | role-not-allowed    | cert issue --operator
-    client-app          | topic create t --partitions 1  | 1 | role-not-allowed    | cert issue --operator
-    operator-eyes       | topic create t --partitions 1  | 1 | role-not-allowed    | --role manager
-    operator-eyes       | snapshot save stolen           | 1 | role-not-allowed    | --role admin
-    operator-eyes       | kv put a 1                     | 1 | key-not-granted     | another certificate
-    node-1              | status                         | 2 | not-a-client        | cert issue --operator
-    nowhere             | status                         | 2 | identity-missing    | --tls-dir
-    other/operator-late | status                         | 2 | certificate-expired | --operator NAME
-    other/operator-me   | status                         | 1 | node-unreachable    | certificate
-    operator-me         | status --context gone          | 2 | unknown-context     | context set gone
-    operator-me         | context use gone               | 2 | unknown-context     | context set gone
-    operator-me         | context set new                | 2 | context-incomplete  | --server ADDR --tls-dir DIR
-    operator-me         | member list --server 127.0.0.1:1 | 1 | node-unreachable  | check that a node runs there
+    client-app          | status                         | 1 | role-not-allowed
+    client-app          | topic create t --partitions 1  | 1 | role-not-allowed
+    operator-eyes       | topic create t --partitions 1  | 1 | role-not-allowed
+    operator-eyes       | snapshot save stolen           | 1 | role-not-allowed
+    operator-eyes       | kv put a 1                     | 1 | key-not-granted
+    node-1              | status                         | 2 | not-a-client
+    nowhere             | status                         | 2 | identity-missing
+    other/operator-late | status                         | 2 | certificate-expired
+    operator-me         | status --context gone          | 2 | unknown-context
+    operator-me         | context use gone               | 2 | unknown-context
+    operator-me         | context set new                | 2 | context-incomplete
 ";
 
 /// Each mistake names its cause, and what to do.
@@ -159,16 +157,28 @@ pub(crate) fn a_wrong_certificate_or_context_is_explained(laptop: &Laptop) {
     write_cluster(&other, &[1]).unwrap();
     prints(program(["cert", "issue", "--operator", "me", "--ca"]).arg(&other));
     issue_expired(&other, "late");
+    let mut transcript = String::new();
     for line in MISTAKES.lines().filter(|line| !line.trim().is_empty()) {
-        let [holder, words, exit, code, help] = line.split('|').collect::<Vec<_>>()[..] else {
+        let [holder, words, exit, code] = Vec::from_iter(line.split('|').map(str::trim))[..] else {
             panic!("{line}");
         };
-        let mut command = laptop.as_holder(holder.trim(), words.trim());
-        let text = fails(&mut command, exit.trim().parse().unwrap(), code.trim());
-        let (_, remedy) = text
-            .split_once("\n  help: ")
-            .unwrap_or_else(|| panic!("{line}: {text}"));
-        assert!(text.contains(help.trim()) && !remedy.is_empty(), "{line}: {text}");
+        let text = fails(&mut laptop.as_holder(holder, words), exit.parse().unwrap(), code);
+        assert!(text.contains("\n  help: "), "{line}: {text}");
+        transcript += &format!("{holder}$ {words}\n{text}\n");
+    }
+    snapshot("wrong-certificate-or-context", &transcript);
+
+    // These causes depend on which node is down, and on timing.
+    for (holder, words, part) in [
+        ("other/operator-me", "status", "certificate"),
+        (
+            "operator-me",
+            "member list --server 127.0.0.1:1",
+            "check that a node runs there",
+        ),
+    ] {
+        let text = fails(&mut laptop.as_holder(holder, words), 1, "node-unreachable");
+        assert!(text.contains(part) && text.contains("\n  help: "), "{text}");
     }
 }
 

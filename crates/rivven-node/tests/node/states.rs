@@ -13,7 +13,7 @@ use rivven_state::prelude::*;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::support::{fails, prints, program};
+use crate::support::{fails, prints, program, snapshot};
 
 /// State that has not opted in.
 #[derive(Serialize, Deserialize)]
@@ -76,28 +76,15 @@ async fn operators_query_and_change_a_state_within_their_grants_and_check_its_fi
         (&taken["index"], &taken["answer"]),
         (&json!(2), &json!({"Job": {"body": "mail", "tries": 1}}))
     );
-    for (words, code, hint) in [
-        ("state propose jobs Take", "bad-json", r#""Take" with its quotes"#),
-        (
-            r#"state propose jobs "Tak""#,
-            "state-encoding",
-            "expected one of `Put`, `Take`",
-        ),
-        (
-            r#"state propose jobs "Take" --key a"#,
-            "command-key-reused",
-            "its own key",
-        ),
-        ("state query closed", "state-serves-no-json", "SERVES_JSON"),
-        (
-            "state query other",
-            "state-unknown",
-            r#"runs only ["closed", "jobs"]"#,
-        ),
-    ] {
-        let text = fails(&mut admin(words), 1, code);
-        assert!(text.contains(hint), "{text}");
-    }
+    let mistakes = [
+        ("state propose jobs Take", "bad-json"),
+        (r#"state propose jobs "Tak""#, "state-encoding"),
+        (r#"state propose jobs "Take" --key a"#, "command-key-reused"),
+        ("state query closed", "state-serves-no-json"),
+        ("state query other", "state-unknown"),
+    ];
+    let errors = mistakes.map(|(words, code)| fails(&mut admin(words), 1, code));
+    snapshot("state-mistakes", &errors.concat());
 
     prints(&mut admin(
         "token create reader --role client --read rivven/states/jobs/ --out reader.token",
@@ -136,5 +123,5 @@ async fn operators_query_and_change_a_state_within_their_grants_and_check_its_fi
     let mut bytes = fs::read(&image).unwrap();
     bytes[20] ^= 1;
     fs::write(image, bytes).unwrap();
-    assert!(fails(&mut check(), 1, "state-damaged").contains("state jobs"));
+    snapshot("check-damaged-state", &fails(&mut check(), 1, "state-damaged"));
 }

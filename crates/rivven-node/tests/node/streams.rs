@@ -12,7 +12,7 @@ use rivven_group::{Groups, PartitionId};
 use rivven_node::harness::Harness;
 use serde_json::{Value, json};
 
-use crate::support::{LIMIT, fails, options, prints, program, until};
+use crate::support::{LIMIT, fails, options, prints, program, snapshot, until};
 
 pub(crate) struct Shell(pub(crate) Harness);
 
@@ -241,10 +241,7 @@ fn pipes(shell: &Shell) {
         2,
         "bad-record",
     );
-    assert!(
-        said.contains("line 2 has failed, and 0 records are stored"),
-        "{said}"
-    );
+    snapshot("produce-invalid-json", &said);
     fails(
         &mut shell.client("app", "produce oders", b"pizza\n"),
         1,

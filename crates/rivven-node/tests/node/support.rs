@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use expect_test::expect_file;
 use rivven_cluster::{Client, ClientConfig, ClusterConfig, PeerAddr};
 use rivven_node::harness::{Harness, HarnessOptions, NodeProcess};
 use rivven_transport::identity::dns_name;
@@ -23,7 +24,13 @@ pub(crate) fn program<S: AsRef<OsStr>>(args: impl IntoIterator<Item = S>) -> Com
         .args(args)
         .stdin(Stdio::null())
         .env("RIVVEN_CONTEXTS", "/dev/null");
-    for name in ["RIVVEN_LOG", "RIVVEN_SERVER", "RIVVEN_TLS_DIR", "RIVVEN_CONTEXT"] {
+    for name in [
+        "COLUMNS",
+        "RIVVEN_LOG",
+        "RIVVEN_SERVER",
+        "RIVVEN_TLS_DIR",
+        "RIVVEN_CONTEXT",
+    ] {
         command.env_remove(name);
     }
     command
@@ -56,6 +63,53 @@ pub(crate) fn fails(command: &mut Command, exit: i32, code: &str) -> String {
     assert!(text.contains(&format!("error[{code}]: ")), "{command:?}: {text}");
     assert_eq!(output.status.code(), Some(exit), "{text}");
     text
+}
+
+/// Compares `text` with the file `snapshots/NAME.txt`, without the parts that differ from run to run.
+///
+/// `UPDATE_EXPECT=1 cargo test -p rivven-node --test node` rewrites the files.
+#[track_caller]
+pub(crate) fn snapshot(name: &str, text: &str) {
+    let file = format!("{}/tests/node/snapshots/{name}.txt", env!("CARGO_MANIFEST_DIR"));
+    expect_file![file].assert_eq(&masked(text));
+}
+
+/// Texts that differ from run to run, and their replacements. `#` stands for a digit, and `%` for a hexadecimal one.
+const MASKS: [(&str, &str); 5] = [
+    ("%%%%%%%%-%%%%-%%%%-%%%%-%%%%%%%%%%%%", "<id>"),
+    ("####-##-##T##:##:##Z", "<time>"),
+    ("127.0.0.1:#####", "127.0.0.1:<port>"),
+    ("os error ##", "os error <number>"),
+    ("os error #", "os error <number>"),
+];
+
+/// Replaces temporary directories, and the texts of [`MASKS`].
+fn masked(text: &str) -> String {
+    let temporary = std::env::temp_dir().join("").display().to_string();
+    let mut masked = String::new();
+    let mut rest = text;
+    while let Some(first) = rest.chars().next() {
+        if let Some(name) = rest.strip_prefix(&temporary) {
+            masked.push_str("<dir>");
+            rest = name.trim_start_matches(|char: char| char.is_ascii_alphanumeric() || ".-".contains(char));
+        } else if let Some((shape, mask)) = MASKS.iter().find(|(shape, _)| begins_with_shape(rest, shape)) {
+            masked.push_str(mask);
+            rest = &rest[shape.len()..];
+        } else {
+            masked.push(first);
+            rest = &rest[first.len_utf8()..];
+        }
+    }
+    masked
+}
+
+fn begins_with_shape(text: &str, shape: &str) -> bool {
+    let fits = |(byte, wanted): (u8, u8)| match wanted {
+        b'#' => byte.is_ascii_digit(),
+        b'%' => byte.is_ascii_hexdigit(),
+        _ => byte == wanted,
+    };
+    text.len() >= shape.len() && text.bytes().zip(shape.bytes()).all(fits)
 }
 
 /// Standard output and standard error of a command that has ended, and its exit code.
@@ -140,4 +194,15 @@ pub(crate) async fn set_ulimit(harness: &mut Harness, arguments: &str) {
     })
     .await;
     harness.node_mut(1).unwrap().set_binary(&script);
+}
+
+#[test]
+fn only_the_parts_that_vary_are_masked() {
+    let file = std::env::temp_dir().join(".tmpA1b2C3/node.yaml");
+    let text = format!(
+        "{}:3 · 127.0.0.1:20001 127.0.0.1:9093 0a1b2c3d-0000-4000-8000-00000000000f 2027-01-09T21:40:30Z (os error 2)",
+        file.display()
+    );
+    let expected = "<dir>/node.yaml:3 · 127.0.0.1:<port> 127.0.0.1:9093 <id> <time> (os error <number>)";
+    assert_eq!(masked(&text), expected);
 }

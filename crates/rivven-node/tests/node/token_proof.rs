@@ -16,7 +16,7 @@ use tokio::{
     task::JoinSet,
 };
 
-use crate::support::{cluster, prints, program, said};
+use crate::support::{cluster, prints, program, said, snapshot};
 
 /// First byte of a TLS handshake.
 const HANDSHAKE: u8 = 0x16;
@@ -150,9 +150,7 @@ async fn a_token_goes_only_to_a_server_that_knows_it() {
     let mut list = program(["member", "list", "--admin-token"]);
     list.arg(&named);
     let text = mock(MockAnswer::Ignore).gets_no_token(list, "").await;
-    assert!(
-        text.contains("[token-not-sent]") && text.contains("until this node is upgraded"),
-        "{text}"
-    );
+    assert!(text.contains("error[token-not-sent]"), "{text}");
+    snapshot("token-not-sent", &text);
     other.shutdown().await;
 }

@@ -6,7 +6,7 @@ use rivven_admin::AdminToken;
 use rivven_node::{client::AdminClient, harness::Harness};
 use tokio::time::Instant;
 
-use crate::support::{fails, prints, program, until};
+use crate::support::{fails, prints, program, snapshot, until};
 
 pub(crate) async fn check(harness: &Harness) {
     let folder = tempfile::tempdir().unwrap();
@@ -63,7 +63,7 @@ async fn reads_need_a_token(harness: &Harness, file: &Path) {
     // Without `--admin-token`, the command finds the token of the node.
     prints(&mut program(["node", "list", "--admin", &admin.to_string()]));
     let refused = fails(&mut ask("topic create t --partitions 1"), 1, "role-not-allowed");
-    assert!(refused.contains("token create NAME --role manager"), "{refused}");
+    snapshot("token-without-role", &refused);
     let mut viewer = AdminClient::new(admin).with_token_from(file).unwrap();
     let refused = viewer.text("/v1/kv/a").await.unwrap();
     assert!(refused.1.contains("key-not-granted"), "{refused:?}");

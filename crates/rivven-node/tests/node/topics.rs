@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::{
     streams::Shell,
-    support::{BINARY, connect, fails, prints, said},
+    support::{BINARY, connect, fails, prints, said, snapshot},
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -154,5 +154,5 @@ fn deleted(shell: &Shell) {
         1,
         "unknown-topic",
     );
-    assert!(said.contains("go by themselves"), "{said}");
+    snapshot("group-delete-of-deleted-topic", &said);
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     remote::Laptop,
-    support::{cluster, fails, prints, program},
+    support::{cluster, fails, prints, program, snapshot},
 };
 
 /// Object that a command prints with `-o json`, whether it succeeds or not.
@@ -83,10 +83,7 @@ fn results_and_errors_have_fields(laptop: &Laptop) {
     assert_eq!(set, expected);
     let error = &object(&mut laptop.command("settings set moves-in-flight -1"))["error"];
     assert_eq!(error["code"], "invalid-setting");
-    assert!(
-        error["remedy"].as_str().unwrap().contains("settings list"),
-        "{error}"
-    );
+    snapshot("invalid-setting-as-json", &format!("{error:#}\n"));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use rivven_node::harness::Harness;
 use crate::{
     record_backups::Site,
     streams::Shell,
-    support::{LIMIT, fails, logged, prints, said, until},
+    support::{LIMIT, fails, logged, prints, said, snapshot, until},
 };
 
 impl Site {
@@ -185,11 +185,12 @@ async fn an_import_notices_that_a_restore_has_lost_its_records() {
     site.restore_keys();
     site.start_nodes(&[1]).await;
     site.run("backup restore saved --timeout 30s");
-    let (text, exit) = said(site.with_input(import, "one\ntwo\nthree\n").output().unwrap());
-    assert!(
-        exit == Some(1) && text.contains("the topic has lost some"),
-        "{text}"
+    let error = fails(
+        &mut site.with_input(import, "one\ntwo\nthree\n"),
+        1,
+        "bad-progress-file",
     );
+    snapshot("produce-after-restore", &error);
 }
 
 /// Prepares one node with scheduled backups, whose copy program is the shell script `script`.
