@@ -16,7 +16,6 @@ mod plain;
 mod record;
 mod simulated;
 mod snapshot;
-mod version;
 
 pub use codec::{CodecError, EntryCodec, FieldReader, put_bytes, put_u64};
 pub use disk_reserve::DiskReserve;
@@ -33,6 +32,8 @@ pub use node_dir::{NodeDir, NodeDirError, PartialDir};
 pub use openraft;
 pub use plain::{CommandCodec, PlainCodec};
 pub use record::Record;
+/// The version of redb whose backends [`RedbLogStore::open_with_backend`] takes.
+pub use redb;
 pub use simulated::{DiskPace, DiskStats, SimulatedDisk};
 pub use snapshot::{
     DamagedSnapshot, SNAPSHOT_END_BYTES, SnapshotContent, SnapshotError, SnapshotFile, SnapshotGap,

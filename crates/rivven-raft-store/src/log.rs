@@ -5,7 +5,6 @@ mod batch;
 mod batch_bytes;
 mod batch_store;
 mod checkpoint;
-#[cfg(feature = "custom-backend")]
 mod custom_backend;
 mod early_purge;
 mod file;

@@ -1,7 +1,7 @@
 //! [`PlainCodec`]: codec for type configurations with openraft's default types.
 
 use openraft::{
-    BasicNode, Entry, EntryPayload, RaftTypeConfig,
+    BasicNode, Entry, EntryPayload, Membership, RaftTypeConfig,
     entry::RaftEntry,
     impls::{Vote, leader_id_adv::LeaderId},
     type_config::alias::{EntryPayloadOf, LogIdOf, StoredMembershipOf},
@@ -11,7 +11,6 @@ use openraft::{
 use crate::{
     codec::{CodecError, EntryCodec, FieldReader, put_bytes, put_u64},
     membership::{get_membership, put_membership},
-    version::DefaultMembership,
 };
 
 /// Format version. Version 0 is unstable: rejected as soon as there is a version 1.
@@ -67,12 +66,12 @@ where
     C: RaftTypeConfig<
             NodeId = u64,
             Node = BasicNode,
+            Membership = Membership<u64, BasicNode>,
             Term = u64,
             LeaderId = PlainLeaderId,
             Vote = Vote<PlainLeaderId>,
             Entry = Entry<<PlainLeaderId as RaftLeaderId>::Committed, EntryPayloadOf<C>>,
         >,
-    C: DefaultMembership,
     C::D: CommandCodec,
 {
     fn encode_entry(entry: &C::Entry, out: &mut Vec<u8>) -> Result<(), CodecError> {

@@ -229,20 +229,6 @@ impl SimulatedDisk {
         rivven_disk::names(self.path()).is_ok_and(|names| names.is_empty())
     }
 
-    /// Current content of the log file, without the batches that are only in its journal.
-    #[must_use]
-    #[deprecated = "use `path`, which leads to all files of the log"]
-    pub fn image(&self) -> Vec<u8> {
-        let names = rivven_disk::names(self.path()).unwrap_or_default();
-        let log = names.iter().find(|name| {
-            ![".journal", ".progress", ".damaged"]
-                .iter()
-                .any(|end| name.ends_with(end))
-        });
-        log.and_then(|name| rivven_disk::read(&self.path().join(name), u64::MAX).ok())
-            .unwrap_or_default()
-    }
-
     /// Statistics of the disk.
     #[must_use]
     pub fn stats(&self) -> DiskStats {

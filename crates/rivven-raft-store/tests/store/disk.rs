@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Condvar, Mutex, MutexGuard},
 };
 
-use redb_4::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use rivven_disk::Pages;
 
 use crate::support::Random;
@@ -105,33 +105,33 @@ impl DiskState {
 }
 
 impl StorageBackend for Disk {
-    fn len(&self) -> Result<u64, io::Error> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.state().pages.cached().len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let start = usize::try_from(offset).unwrap();
         let state = self.state();
         let bytes = state
             .pages
             .cached()
             .get(start..start + out.len())
-            .ok_or(ErrorKind::UnexpectedEof)?;
+            .ok_or_else(|| io::Error::from(ErrorKind::UnexpectedEof))?;
         out.copy_from_slice(bytes);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> Result<(), io::Error> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut state = self.state();
         let len = usize::try_from(len).unwrap();
         if len > state.pages.cached().len() && state.is_full() {
-            return Err(ErrorKind::StorageFull.into());
+            return Err(io::Error::from(ErrorKind::StorageFull).into());
         }
         state.pages.set_len(len);
         Ok(())
     }
 
-    fn sync_data(&self) -> Result<(), io::Error> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let held = |state: &mut DiskState| state.syncs_allowed == Some(0);
         let mut state = self.1.wait_while(self.state(), held).unwrap();
         state.syncs_allowed = state.syncs_allowed.map(|allowed| allowed - 1);
@@ -139,13 +139,13 @@ impl StorageBackend for Disk {
         if state.fail_sync == Some(state.syncs) {
             let mut random = Random(state.syncs);
             state.pages.fail_sync(&mut || random.below(2) == 0);
-            return Err(io::Error::from_raw_os_error(5));
+            return Err(io::Error::from_raw_os_error(5).into());
         }
         state.pages.sync();
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut state = self.state();
         let full = state.is_full();
         if !full {
@@ -155,7 +155,7 @@ impl StorageBackend for Disk {
         }
         state.writes += 1;
         if full {
-            return Err(ErrorKind::StorageFull.into());
+            return Err(io::Error::from(ErrorKind::StorageFull).into());
         }
         Ok(())
     }
