@@ -27,7 +27,7 @@ const PIECE_BYTES: usize = 1 << 20;
 #[non_exhaustive]
 pub enum BackupError {
     /// No quorum confirmed the current index, or the node has stopped. Retry once there is a leader, or use
-    /// [`RaftNode::backup_stale`].
+    /// [`BackupOptions::stale`].
     #[error(transparent)]
     Read(#[from] ReadError),
     /// The disk of this node has no space for a snapshot, or had none within the last minute. Free some space, or
@@ -174,6 +174,44 @@ impl Backup {
     }
 }
 
+/// Options of [`RaftNode::backup`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BackupOptions {
+    /// Time limit for the backup to become available.
+    pub within: Duration,
+    /// Whether the backup is [stale](Self::stale). Default `false`.
+    pub is_stale: bool,
+}
+
+impl BackupOptions {
+    /// Default options, with a time limit.
+    #[must_use]
+    pub const fn within(within: Duration) -> Self {
+        Self {
+            within,
+            is_stale: false,
+        }
+    }
+
+    /// Saves the state that this node has applied, without a quorum and without a write to its disk. The backup may
+    /// lack acknowledged writes: among several nodes, prefer the highest [`Backup::last_index`].
+    ///
+    /// Unless the newest snapshot is current, the encoded state is in memory while the backup exists, and a second
+    /// such backup waits for its end.
+    #[must_use]
+    pub const fn stale(mut self) -> Self {
+        self.is_stale = true;
+        self
+    }
+}
+
+impl From<Duration> for BackupOptions {
+    fn from(within: Duration) -> Self {
+        Self::within(within)
+    }
+}
+
 impl<S: StateMachine> RaftNode<S> {
     /// Creates a backup of the state, with everything that was acknowledged on any node before this call.
     ///
@@ -181,26 +219,19 @@ impl<S: StateMachine> RaftNode<S> {
     /// is too old; the node continues to work meanwhile. Without a data directory, or if its files were deleted, the
     /// encoded state is in memory while the backup exists. A backup never stops the node.
     ///
-    /// Waits for a quorum for at most 10 s; [`Self::backup_stale`] needs none.
+    /// Waits for a quorum for at most 10 s; a [stale](BackupOptions::stale) backup needs none. A [`Duration`] in place
+    /// of the options is the time limit.
     ///
     /// Cancel safety: a dropped future may leave a newer snapshot behind.
     ///
     /// # Errors
-    /// No backup was available within `within`; [`BackupError`] gives the reason.
-    pub async fn backup(&self, within: Duration) -> Result<Backup, BackupError> {
-        self.inner().backup(within).await
-    }
-
-    /// Creates a backup of the state that this node has applied, without a quorum and without a write to its disk. It
-    /// may lack acknowledged writes: among several nodes, prefer the highest [`Backup::last_index`].
-    ///
-    /// Unless the newest snapshot is current, the encoded state is in memory while the backup exists, and a second
-    /// such backup waits for its end.
-    ///
-    /// # Errors
-    /// The node has no state or has stopped, or no backup was available within `within`.
-    pub async fn backup_stale(&self, within: Duration) -> Result<Backup, BackupError> {
-        self.inner().backup_stale(within).await
+    /// No backup was available in time; [`BackupError`] gives the reason.
+    pub async fn backup(&self, options: impl Into<BackupOptions>) -> Result<Backup, BackupError> {
+        let BackupOptions { within, is_stale } = options.into();
+        match is_stale {
+            true => self.inner().stale_backup(within).await,
+            false => self.inner().current_backup(within).await,
+        }
     }
 
     /// Restores and recoveries that founded this group again, newest first. Empty for most groups.

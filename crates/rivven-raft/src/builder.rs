@@ -10,7 +10,7 @@ use rivven_raft_client::{
     system::{Features, membership::Replace},
 };
 use rivven_raft_store::{NodeDir, SimulatedDisk, WriterMode};
-use rivven_transport_rpc::{Router, TaskGroup, Transport};
+use rivven_transport_rpc::{Router, TaskGroup, Transport, identity::Rights};
 
 use self::start::Settings;
 use crate::{
@@ -323,6 +323,9 @@ impl<S: StateMachine> RaftBuilder<S> {
         let features = Features::supporting(self.settings.features.clone());
         let shared = Shared::new(machine, features, self.settings.snapshots).feeding(self.consumer);
         shared.growth().stagger(self.settings.config.node_id);
-        Ok(RaftNode::owned(self.settings.start(shared).await?))
+        Ok(RaftNode::owned(
+            self.settings.start(shared).await?,
+            Rights::MEMBER,
+        ))
     }
 }

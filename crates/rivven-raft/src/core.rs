@@ -16,6 +16,7 @@ pub(crate) mod log_upkeep;
 pub(crate) mod network;
 pub(crate) mod node_log;
 pub(crate) mod pacing;
+mod prefetch;
 pub(crate) mod refill;
 mod rounds;
 pub(crate) mod snapshot_repair;
@@ -25,7 +26,6 @@ mod sync_time;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tick;
-pub(crate) mod version;
 pub(crate) mod vote_lease;
 pub(crate) mod write_metrics;
 
@@ -37,10 +37,11 @@ use std::{
 
 use openraft::{
     Raft,
-    async_runtime::watch::WatchReceiver,
+    async_runtime::watch::{Watch as _, WatchReceiver, WatchSender as _},
     errors::{Fatal, RaftError},
     type_config::alias::WatchReceiverOf,
 };
+use openraft_rt_tokio::TokioWatch;
 use rivven_raft_store::LogMonitor;
 use rivven_transport_rpc::TaskGroup;
 use tokio::sync::{Semaphore, oneshot};
@@ -51,11 +52,10 @@ use crate::{
         pacing::Pacing,
         refill::{LogEnd, Refill},
         rounds::Rounds,
-        version::SnapshotInstaller,
     },
     runtime::scope::NodeScope,
     state::snapshot::SnapshotData,
-    types::{LogId, RaftMetrics, ServerWatch, Snapshot, TypeConfig, Vote},
+    types::{LogId, RaftMetrics, RaftServerMetrics, ServerWatch, Snapshot, TypeConfig, Vote},
 };
 
 /// Time limit for a core to finish its work when it is stopped.
@@ -78,7 +78,6 @@ pub(crate) struct CoreHandle {
     pub(crate) pacing: Arc<Pacing>,
     pub(crate) rounds: Rounds,
     servers: ServerWatch,
-    installer: SnapshotInstaller,
 }
 
 impl CoreHandle {
@@ -89,12 +88,11 @@ impl CoreHandle {
         Self {
             pacing: Pacing::new(raft.metrics(), scope.group().clone()),
             rounds: Rounds::start(raft.clone(), &scope),
-            servers: version::watch_servers(&raft, scope.group()),
+            servers: watch_servers(&raft, scope.group()),
             raft,
             scope,
             calls,
             refill,
-            installer: SnapshotInstaller::default(),
         }
     }
 
@@ -144,9 +142,8 @@ impl CoreHandle {
         vote: Vote,
         snapshot: Snapshot<SnapshotData>,
     ) -> Result<Vote, RaftError<TypeConfig>> {
-        let turn = self.installer.turn().await;
-        // The call owns the turn, because the installation continues if its sender gives up.
-        self.call(move |raft| turn.install(raft, vote, snapshot)).await
+        self.call(move |raft| async move { Ok(raft.install_full_snapshot(vote, snapshot).await?.vote) })
+            .await
     }
 
     /// Enables or disables elections that the core starts when it hears of no leader. During a refill they stay off.
@@ -191,6 +188,24 @@ impl CoreHandle {
             tracing::warn!("the core did not stop in time");
         }
     }
+}
+
+/// Watch that changes only with the vote, the role, the leader and the members.
+///
+/// The core's own watch also has the time of the leader's last message, so each append would wake all its receivers.
+fn watch_servers(raft: &RaftHandle, group: &TaskGroup) -> ServerWatch {
+    let read = |watch: &mut ServerWatch| RaftServerMetrics {
+        last_leader_contact: None,
+        ..watch.borrow_and_update().clone()
+    };
+    let mut all = raft.server_metrics();
+    let (sender, receiver) = TokioWatch::channel(read(&mut all));
+    drop(group.spawn_essential("raft-server-metrics", async move {
+        while all.changed().await.is_ok() {
+            sender.send_if_different(read(&mut all));
+        }
+    }));
+    receiver
 }
 
 /// A running core with its tasks and monitors.

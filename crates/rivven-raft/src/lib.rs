@@ -85,7 +85,7 @@ pub mod membership {
 /// Feature levels, by which a group is upgraded node by node.
 pub mod features {
     pub use crate::node::features::{FeatureLevels, FeatureView};
-    pub use rivven_raft_client::{FinalizeError, MAX_FEATURES, RIVVEN_FEATURE, RIVVEN_LEVEL};
+    pub use rivven_raft_client::{BASE_LEVEL, FinalizeError, MAX_FEATURES, RIVVEN_FEATURE, RIVVEN_LEVEL};
 }
 
 /// The data directory of a node, its space, and a simulated disk.
@@ -99,14 +99,12 @@ pub mod storage {
 
 /// Backups and their restore, checks of a stopped node, and the recovery of a lost quorum.
 pub mod recovery {
-    pub use crate::backup::{Backup, BackupError};
+    pub use crate::backup::{Backup, BackupError, BackupOptions};
     pub use crate::offline::{
         BackupReport, BackupSignature, DirCheck, LogCheck, LogPosition, MemberEntry, OfflineError,
-        RecoveryPlan, RestoreAs, check_dir, plan_recovery, recover, restore_backup, verify_backup,
+        RecoveryPlan, RestoreAs, Trust, check_dir, plan_recovery, recover, restore_backup, verify_backup,
         verify_log,
     };
-    #[cfg(feature = "signed-backups")]
-    pub use crate::offline::{restore_backup_from, verify_backup_from};
     pub use rivven_raft_client::{MAX_REFOUNDINGS, REFOUNDING_GAP, Refounding, RefoundingCause};
 }
 
@@ -124,15 +122,3 @@ pub mod wiring {
     pub use crate::fabric::Fabric;
     pub use rivven_transport_rpc::{MemoryNetwork, TaskGroup};
 }
-
-/// Former name of [`LogPosition`].
-#[deprecated(note = "renamed to `LogPosition`")]
-pub type LogPlace = LogPosition;
-
-/// Former name of [`MemberEntry`].
-#[deprecated(note = "renamed to `MemberEntry`")]
-pub type MemberPlace = MemberEntry;
-
-/// Former name of [`StepBlocker`].
-#[deprecated(note = "renamed to `StepBlocker`")]
-pub type MemberHold = StepBlocker;

@@ -7,6 +7,7 @@ pub(crate) mod clients;
 pub(crate) mod cut_off;
 pub(crate) mod divergence;
 pub(crate) mod features;
+mod hooks;
 pub(super) mod kv_watch;
 pub(crate) mod leader_exit;
 mod leader_signs;
@@ -37,7 +38,7 @@ use rivven_raft_client::{
     limits::ProposalLimits, system::Levels,
 };
 use rivven_raft_store::{LogActivity, NodeDir};
-use rivven_transport_rpc::{CallCtx, PeerStatus, Rejection, Supervisor, Transport};
+use rivven_transport_rpc::{CallCtx, PeerStatus, Rejection, Supervisor, Transport, identity::Rights};
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 use tokio::sync::{Semaphore, watch};
 
@@ -110,8 +111,15 @@ const REACH_TIMEOUT: Duration = Duration::from_millis(200);
 /// # }
 /// ```
 pub struct RaftNode<S: StateMachine> {
-    owner: Arc<Owner>,
+    handle: Handle,
     machine: PhantomData<fn() -> S>,
+}
+
+/// Reference that keeps the node running, and the rights with which it acts. Independent of the state machine's type.
+#[derive(Clone)]
+pub(crate) struct Handle {
+    owner: Arc<Owner>,
+    rights: Rights,
 }
 
 /// Stops the node when the last handle is dropped. The node's own tasks and handlers hold no `Owner`.
@@ -138,6 +146,8 @@ pub(crate) struct Inner {
     pub(crate) driver: Arc<Driver>,
     /// Feature levels that this release and the application support.
     pub(crate) supported: Levels,
+    /// Permit to write the base level, so that concurrent proposals share one entry.
+    base_level_permit: tokio::sync::Mutex<()>,
     pub(crate) proposal_limits: ProposalLimits,
     pub(crate) client_loads: Arc<ClientLoads>,
     /// Renewals of the clients, which never wait behind their other requests.
@@ -172,7 +182,7 @@ pub(crate) fn running(node: &Weak<Inner>) -> Result<Arc<Inner>, Rejection> {
 impl<S: StateMachine> Clone for RaftNode<S> {
     fn clone(&self) -> Self {
         Self {
-            owner: Arc::clone(&self.owner),
+            handle: self.handle.clone(),
             machine: PhantomData,
         }
     }
@@ -201,20 +211,15 @@ impl Drop for Owner {
 }
 
 impl<S: StateMachine> RaftNode<S> {
-    pub(crate) const fn owned(owner: Arc<Owner>) -> Self {
+    pub(crate) const fn owned(owner: Arc<Owner>, rights: Rights) -> Self {
         Self {
-            owner,
+            handle: Handle { owner, rights },
             machine: PhantomData,
         }
     }
 
     pub(crate) fn inner(&self) -> &Arc<Inner> {
-        &self.owner.0
-    }
-
-    /// Reference that keeps the node running, independent of the state machine's type.
-    pub(crate) const fn owner(&self) -> &Arc<Owner> {
-        &self.owner
+        &self.handle.owner.0
     }
 
     /// Founds the group with these voters. Call it once, on one founder, or with the same voters on several.
@@ -385,6 +390,7 @@ impl Inner {
                 .shared
                 .read_system(|system| system.features.supported().clone())
                 .await,
+            base_level_permit: tokio::sync::Mutex::default(),
             proposal_limits: ProposalLimits::default(),
             client_loads: Arc::default(),
             renewal_loads: ClientLoads::default(),

@@ -11,8 +11,6 @@ mod report;
 pub(crate) mod restore;
 #[cfg(feature = "signed-backups")]
 mod signature;
-#[cfg(not(feature = "signed-backups"))]
-mod unsigned;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,8 +36,6 @@ pub use self::{
     report::{BackupReport, LogPosition, MemberEntry, verify_backup},
     restore::{RestoreAs, restore_backup},
 };
-#[cfg(feature = "signed-backups")]
-pub use self::{report::verify_backup_from, restore::restore_backup_from};
 
 /// Increase of the term. A group cannot have elected this many leaders without the surviving node's knowledge.
 ///
@@ -87,7 +83,7 @@ pub enum OfflineError {
         cause: rivven_transport_pki::identity::SignatureError,
     },
     /// The backup has no signature, so nobody knows who wrote it. Use a signed one, or accept the risk.
-    #[error("the backup {} has no signature, as earlier releases write them, or somebody removed it; use another copy, or restore it with `--unsigned` if you trust everybody who could write to it", path.display())]
+    #[error("the backup {} has no signature: it was written without one, or somebody removed it; use another copy, or restore it with `--unsigned` if you trust everybody who could write to it", path.display())]
     BackupNotSigned {
         /// Path of the backup.
         path: PathBuf,
@@ -238,6 +234,18 @@ async fn append_refounding<L: RaftLogStorage<TypeConfig>>(
         return Err(io::Error::other(error));
     }
     Ok(())
+}
+
+/// Signers whose backups are accepted. A signature that a backup has must match its content in any case.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Trust {
+    /// Only a node of the backup's cluster: one of these authorities has issued the certificate that the backup is
+    /// signed with.
+    #[cfg(feature = "signed-backups")]
+    Authorities(rivven_transport_pki::identity::Authorities),
+    /// Any signer, or none. Anyone who could write to the file can have forged the backup.
+    AnySigner,
 }
 
 /// Signature of a backup. It matches the content of the file.

@@ -21,7 +21,7 @@ use rand_pcg::Pcg64;
 
 use self::{
     clock::NodeInstant,
-    scope::{NODE, NodeScope, current_clock_speed},
+    scope::{NodeScope, current_clock_speed},
 };
 
 /// [`AsyncRuntime`] on tokio. Tasks join the group of the node that spawns them and stop with it; random numbers
@@ -96,11 +96,7 @@ impl AsyncRuntime for NodeRuntime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        let timeout = NODE.try_with(|scope| scope.timeout_for(duration));
-        TokioRuntime::timeout(
-            current_clock_speed().real_time(timeout.unwrap_or(duration)),
-            future,
-        )
+        TokioRuntime::timeout(current_clock_speed().real_time(duration), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

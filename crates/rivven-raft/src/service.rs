@@ -29,12 +29,12 @@ use rivven_raft_client::{
     watch::wire::PollWatches,
     wire::{CheckRelay, HeldReply, Members, ProposeMany, Query, RelayProposals, RelayQuery, Stay},
 };
-use rivven_transport_rpc::{Caller, Method, Rejection, Router, identity::Rights};
+use rivven_transport_rpc::{Caller, Method, Rejection, Router};
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
 use crate::{
-    core::{commit_floor::AskCommitted, refill::AskLogEnd, version},
+    core::{commit_floor::AskCommitted, refill::AskLogEnd},
     node::{
         Inner, leader_exit,
         read_request::{self, ControlReadIndex},
@@ -46,10 +46,9 @@ use crate::{
     },
     state::sender_check::Exclusion,
     wire::{
-        AppendEntries, DigestUpTo, Freshness, Heartbeat, LeaseHeartbeat, Ping, QuorumAge, ReadIndex,
-        RequestPreVote, RequestVote, SupportedLevels, TransferLeader, TransferTo, WireAppend,
-        WireAppendResponse, WireReadIndexResponse, WireTransfer, WireTransferResponse,
-        WireTransferToResponse, WireVoteRequest, WireVoteResponse,
+        AppendEntries, DigestUpTo, Freshness, Heartbeat, LeaseHeartbeat, Ping, QuorumAge, RequestPreVote,
+        RequestVote, SupportedLevels, TransferLeader, TransferTo, WireAppend, WireAppendResponse,
+        WireTransfer, WireTransferResponse, WireTransferToResponse, WireVoteRequest, WireVoteResponse,
         joiner::Joiner,
         membership::{AskMembership, RemovedNotice, WireAnswer, WireAsk},
     },
@@ -67,7 +66,6 @@ pub(crate) fn register(router: &Router, node: &Arc<Inner>) {
     route::<Heartbeat, _, _>(router, node, append_entries);
     route::<LeaseHeartbeat, _, _>(router, node, lease_heartbeat);
     route::<TransferLeader, _, _>(router, node, transfer_leader);
-    route::<ReadIndex, _, _>(router, node, read_index);
     route::<TransferTo, _, _>(router, node, transfer_to);
     route::<SupportedLevels, _, _>(
         router,
@@ -104,19 +102,19 @@ pub(crate) fn register(router: &Router, node: &Arc<Inner>) {
 }
 
 fn register_for_clients(router: &Router, node: &Arc<Inner>) {
-    route_with_rights::<ProposeMany, _, _>(router, node, |node, caller, rights, proposals| {
-        client::propose_many(node, caller, rights, proposals, Via::Leader)
+    route::<ProposeMany, _, _>(router, node, |node, caller, proposals| {
+        client::propose_many(node, caller, proposals, Via::Leader)
     });
-    route_with_rights::<RelayProposals, _, _>(router, node, |node, caller, rights, proposals| {
-        client::propose_many(node, caller, rights, proposals, Via::Relay)
+    route::<RelayProposals, _, _>(router, node, |node, caller, proposals| {
+        client::propose_many(node, caller, proposals, Via::Relay)
     });
-    route_with_rights::<Query, _, _>(router, node, |node, caller, rights, query| {
-        client::query(node, caller, rights, query, Via::Leader)
+    route::<Query, _, _>(router, node, |node, caller, query| {
+        client::query(node, caller, query, Via::Leader)
     });
-    route_with_rights::<RelayQuery, _, _>(router, node, |node, caller, rights, query| {
-        client::query(node, caller, rights, query, Via::Relay)
+    route::<RelayQuery, _, _>(router, node, |node, caller, query| {
+        client::query(node, caller, query, Via::Relay)
     });
-    route_with_rights::<PollWatches, _, _>(router, node, watch::poll);
+    route::<PollWatches, _, _>(router, node, watch::poll);
     route::<CheckRelay, _, _>(router, node, relay::check);
     route::<Stay, _, _>(router, node, |node, _, time_ms| async move {
         node.departure.stay_for(Duration::from_millis(time_ms.into()));
@@ -132,24 +130,13 @@ where
     F: Fn(Arc<Inner>, Caller, M::Request) -> Fut + Copy + Send + Sync + 'static,
     Fut: Future<Output = Result<M::Response, Rejection>> + Send + 'static,
 {
-    route_with_rights::<M, _, _>(router, node, move |node, caller, _, request| {
-        handler(node, caller, request)
-    });
-}
-
-fn route_with_rights<M, F, Fut>(router: &Router, node: &Arc<Inner>, handler: F)
-where
-    M: Method,
-    F: Fn(Arc<Inner>, Caller, Rights, M::Request) -> Fut + Copy + Send + Sync + 'static,
-    Fut: Future<Output = Result<M::Response, Rejection>> + Send + 'static,
-{
     let node: Weak<Inner> = Arc::downgrade(node);
-    router.register_with_rights::<M, _, _>(move |caller, rights, request| {
+    router.register::<M, _, _>(move |caller, request| {
         let node = running(&node);
         async move {
             let node = node?;
             node.shared.sender_check().check_caller(&caller)?;
-            handler(node, caller, rights, request).await
+            handler(node, caller, request).await
         }
     });
 }
@@ -188,7 +175,9 @@ async fn vote(
     let asked = raft.call(move |raft| async move {
         if overrides_lease {
             let own_vote = raft.with_raft_state(|state| *state.vote_ref()).await?;
-            version::override_lease(&mut request, own_vote);
+            // The core expects the vote of the leader that has handed over, but the wire has only a flag. That is
+            // enough, because the core refuses every request whose term is not later than that of `own_vote`.
+            request.leadership_transfer_from = Some(own_vote);
         }
         match pre_vote {
             true => raft.pre_vote(request).await,
@@ -331,14 +320,6 @@ async fn removed(node: Arc<Inner>, caller: Caller, (): ()) -> Result<(), Rejecti
         node.source.remove(Exclusion::Removed);
     }
     Ok(())
-}
-
-async fn read_index(
-    node: Arc<Inner>,
-    caller: Caller,
-    how: Freshness,
-) -> Result<WireReadIndexResponse, Rejection> {
-    Ok(node.read_index_here(how, caller.deadline).await.into())
 }
 
 async fn transfer_to(

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use openraft::{
     EntryPayload,
-    raft::{AppendEntriesRequest, VoteRequest, VoteResponse},
+    raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse},
 };
 use rivven_raft_client::{Digest, command::LogCommand, wire::MAX_SMALL_BYTES};
 use rivven_transport_rpc::{Transfer, methods};
@@ -34,6 +34,7 @@ pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// Bytes of a snapshot that are read from disk at a time.
 pub(crate) const SNAPSHOT_PIECE_BYTES: usize = 256 << 10;
 
+// The id 0x0111 is retired: release 0.1.5 still serves it.
 methods! {
     /// RequestVote (Raft, section 5.2).
     pub(crate) RequestVote = 0x0100, "raft.vote", Control, MAX_SMALL_BYTES => MAX_SMALL_BYTES, WireVoteRequest => WireVoteResponse;
@@ -50,8 +51,6 @@ methods! {
     pub(crate) TransferLeader = 0x0107, "raft.transfer-leader", Control, MAX_SMALL_BYTES => MAX_SMALL_BYTES, WireTransfer => WireTransferResponse;
     /// Time since a quorum confirmed the asked node as the leader, in milliseconds; `None` if it does not lead.
     pub(crate) QuorumAge = 0x0109, "raft.quorum-age", Control, 16 => 16, () => Option<u64>;
-    /// Index that a linearizable read must wait for (Raft dissertation, section 6.4), as earlier releases request it.
-    pub(crate) ReadIndex = 0x0111, "raft.read-index", Client, MAX_SMALL_BYTES => MAX_SMALL_BYTES, Freshness => WireReadIndexResponse;
     /// Empty request that establishes the connection.
     pub(crate) Ping = 0x0113, "raft.ping", Client, 64 => 64, () => ();
     /// Feature levels that a node supports.
@@ -285,6 +284,16 @@ pub(crate) enum WireAppendResponse {
     HigherVote(WireVote),
 }
 
+impl From<AppendResult<TypeConfig>> for WireAppendResponse {
+    fn from(response: AppendResult<TypeConfig>) -> Self {
+        match response {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WireSnapshotMeta {
     last_log_id: Option<WireLogId>,
@@ -383,7 +392,7 @@ pub(crate) enum WireTransferToResponse {
 }
 
 /// Method by which the leader confirms its leadership.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Freshness {
     /// A round of heartbeats to a quorum that starts after the request.
     Round,

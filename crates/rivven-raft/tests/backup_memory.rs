@@ -18,7 +18,7 @@ use common::{
 use rivven_raft::{
     Consistency, Fabric, NodeDir, RaftBuilder, RaftConfig, RaftNode,
     keys::{KvCommand, KvStore},
-    recovery::verify_backup,
+    recovery::{Trust, verify_backup},
 };
 use tokio::{sync::Mutex, time::Instant};
 
@@ -89,7 +89,7 @@ async fn check(values: u64, root: &Path) {
     assert!(saved < MAX_EXTRA_BYTES, "{saved} bytes beside the state");
 
     let begun = Instant::now();
-    let report = verify_backup(&file).unwrap();
+    let report = verify_backup(&file, &Trust::AnySigner).unwrap();
     let verified = peak().saturating_sub(before);
     println!(
         "verified in {:?} with {} MiB beside the state",

@@ -19,8 +19,7 @@ use crate::{
 use bytes::Bytes;
 use futures_util::FutureExt;
 use rivven_transport_rpc::{
-    CallCtx, CallError, Method, Outcome, TaskGroup, Transport,
-    internal::{FailedAttempts, TransportParts as _},
+    CallCtx, CallError, Method, Outcome, TaskGroup, Transport, internal::FailedAttempts,
 };
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use rivven_types::internal::encoding;
 use serde::de::DeserializeOwned;
 
-pub use client::{Client, ClientCommand, Sender, encode};
+pub use client::{Client, ClientCommand, encode};
 pub use namespace::{
     NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM, Namespace,
 };

@@ -38,8 +38,8 @@ pub use system::membership::{
     change::{MemberError, MemberOptions},
 };
 pub use system::{
-    MAX_FEATURES, MAX_KEPT_REPLY_BYTES, MAX_REFOUNDINGS, MAX_SESSION_REPLY_BYTES, MAX_SESSION_TTL_MS,
-    MAX_SESSIONS, MIN_SESSION_TTL_MS, RESERVED_SESSIONS, RIVVEN_FEATURE, RIVVEN_LEVEL, Refounding,
-    RefoundingCause, SESSION_WINDOW, SessionId, digest::Digest,
+    BASE_LEVEL, MAX_FEATURES, MAX_KEPT_REPLY_BYTES, MAX_REFOUNDINGS, MAX_SESSION_REPLY_BYTES,
+    MAX_SESSION_TTL_MS, MAX_SESSIONS, MIN_SESSION_TTL_MS, RESERVED_SESSIONS, RIVVEN_FEATURE, RIVVEN_LEVEL,
+    Refounding, RefoundingCause, SESSION_WINDOW, SessionId, digest::Digest,
 };
 pub use watch::{KvUpdate, KvWatchError, WatchFrom};

@@ -4,11 +4,10 @@ pub mod bulk;
 pub(crate) mod forward_batch;
 pub mod proposal;
 
-use std::{pin::pin, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use crate::{
     ProposeError, StateMachine,
-    command::Sender,
     error::{Down, leader_replaced, not_leader},
     limits::ProposalLimits,
     system::{SystemCommand, SystemResponse},
@@ -20,7 +19,7 @@ use futures_util::{
     future::{BoxFuture, Either, select},
 };
 use rivven_kv::Refusal;
-use rivven_transport_rpc::{CallError, Outcome};
+use rivven_transport_rpc::{CallError, Outcome, identity::Principal};
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep};
 
@@ -69,8 +68,8 @@ pub trait Proposer: Sync {
     /// Limits that count the proposals of this sender.
     fn limits(&self) -> &ProposalLimits;
 
-    /// Client whose request the current task handles; `None` if the sender proposes for itself.
-    fn client(&self) -> Option<Sender> {
+    /// Client for which this sender acts; `None` if the sender proposes for itself.
+    fn client(&self) -> Option<Arc<Principal>> {
         None
     }
 

@@ -28,7 +28,7 @@ pub use self::membership::change::MemberOptions;
 pub use self::needs::Needs;
 pub(crate) use self::{refounding::Refoundings, session::Sessions};
 pub use command::{SystemCommand, SystemResponse};
-pub use feature::{Features, Levels, MAX_FEATURES, RIVVEN_FEATURE, RIVVEN_LEVEL};
+pub use feature::{BASE_LEVEL, Features, Levels, MAX_FEATURES, RIVVEN_FEATURE, RIVVEN_LEVEL};
 pub use refounding::{MAX_REFOUNDINGS, Refound, Refounding, RefoundingCause};
 pub use reply::Reply;
 pub use session::{

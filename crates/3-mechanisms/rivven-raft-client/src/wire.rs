@@ -10,7 +10,7 @@ use rivven_transport_rpc::{
     methods,
 };
 use rivven_types::{NodeId, PeerAddr};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use crate::{Consistency, MAX_COMMAND_BYTES, error::Down};
 
@@ -129,16 +129,12 @@ pub struct WireMembers {
     pub leader: Option<NodeId>,
     /// Address of each member.
     pub nodes: BTreeMap<NodeId, PeerAddr>,
-    /// Reason why there is no leader, as the rest of a sentence about the node. Earlier releases neither write nor read
-    /// it.
-    #[serde(deserialize_with = "appended")]
+    /// Reason why there is no leader, as the rest of a sentence about the node.
     pub cause: Option<String>,
-    /// History of the node. Earlier releases neither write nor read it.
-    #[serde(deserialize_with = "appended")]
+    /// History of the node.
     pub history: Option<WireHistory>,
     /// Log time of the node in milliseconds, if the group accepts
     /// [`OpenNamedSession`](crate::system::SystemCommand::OpenNamedSession).
-    #[serde(deserialize_with = "appended")]
     pub log_time_ms: Option<u64>,
 }
 
@@ -149,11 +145,6 @@ pub struct WireHistory {
     pub refoundings: u64,
     /// Whether the node knows of a running recovery that has given it up.
     pub is_abandoned: bool,
-}
-
-/// Reads a field that the message may end before.
-fn appended<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
-    Ok(Option::deserialize(deserializer).unwrap_or_default())
 }
 
 /// Size limit in bytes of a message without bulk data. A membership of a hundred nodes takes about 10 KiB.

@@ -30,10 +30,10 @@ const QUORUM_TIME: Duration = Duration::from_secs(10);
 
 /// Advice that is added to the error when a backup fails for lack of a quorum.
 const USE_STALE: &str = "if the quorum does not return, save what this node has with `rivven-node snapshot save \
-    --stale`, `GET /v1/snapshot?consistency=stale` or `backup_stale`";
+    --stale`, `GET /v1/snapshot?consistency=stale` or the backup option `stale`";
 
 impl Inner {
-    pub(super) fn backup(&self, within: Duration) -> BoxFuture<'_, Result<Backup, BackupError>> {
+    pub(super) fn current_backup(&self, within: Duration) -> BoxFuture<'_, Result<Backup, BackupError>> {
         async move {
             let deadline = Instant::now() + within;
             let index = self.confirmed_index(deadline).await?;
@@ -49,7 +49,7 @@ impl Inner {
         .boxed()
     }
 
-    pub(super) fn backup_stale(&self, within: Duration) -> BoxFuture<'_, Result<Backup, BackupError>> {
+    pub(super) fn stale_backup(&self, within: Duration) -> BoxFuture<'_, Result<Backup, BackupError>> {
         async move {
             let read = self.read_erased(Consistency::Stale, within, |_| ()).await?;
             let index = read.applied_index.ok_or(BackupError::Empty)?;

@@ -10,7 +10,7 @@ use rivven_types::internal::encoding;
 use super::{Backup, Signed};
 
 impl Backup {
-    /// Adds a signature by `signer`, this node, which [`verify_backup_from`](crate::recovery::verify_backup_from) checks. Reads
+    /// Adds a signature by `signer`, this node, which [`verify_backup`](crate::recovery::verify_backup) checks. Reads
     /// the whole backup once. The backup stays unsigned if the key of `signer` cannot sign.
     ///
     /// # Errors

@@ -22,13 +22,12 @@ use crate::{
     core::{
         factory::{CoreConfig, CoreFactory, Disk},
         log_disk::LogDisk,
-        version,
         vote_lease::VoteLease,
     },
     fabric::{Fabric, fabric_addr},
     node::{
         Inner, Owner,
-        features::finalize_when_agreed,
+        features::{finalize_when_agreed, reach_base_level},
         leader_exit::watch_leader,
         membership::{JoinAs, announce_until_known},
         quorum::follow_quorum,
@@ -144,7 +143,6 @@ impl Settings {
             let tasks = tasks.supervised_by(&router.lifecycle());
             let scope = NodeScope::new(tasks, self.seed.unwrap_or_else(entropy))
                 .with_clock_speed(self.clock_speed)
-                .with_timeouts(version::core_timeouts(timing))
                 .with_subscriber(log_filter::subscriber());
             let config = CoreConfig {
                 cluster_name: self.cluster_name,
@@ -247,6 +245,11 @@ fn serve(router: &Router, node: &Arc<Inner>, auto_finalize: Option<Duration>) {
         node.scope
             .group()
             .spawn_essential("raft-quorum", follow_quorum(Arc::downgrade(node))),
+    );
+    drop(
+        node.scope
+            .group()
+            .spawn_essential("raft-base-level", reach_base_level(Arc::downgrade(node))),
     );
     if let Some(after) = auto_finalize {
         let finalize = finalize_when_agreed(Arc::downgrade(node), after);

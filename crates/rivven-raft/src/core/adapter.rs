@@ -17,7 +17,7 @@ use rivven_types::internal::lock;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    core::{node_log::NodeLogReader, version::ApplyReader},
+    core::{node_log::NodeLogReader, prefetch::ApplyReader},
     runtime::scope::NodeScope,
     snapshots::{AppliedBytes, LogGrowth, SnapshotState},
     state::{

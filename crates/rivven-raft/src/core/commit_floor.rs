@@ -19,7 +19,7 @@ use crate::{core::CoreHandle, state::sender_check::SenderCheck, types::LogId, wi
 /// Interval at which the node checks whether its log has caught up with the committed entries.
 const INTERVAL: Duration = Duration::from_millis(20);
 
-/// Backoff for asking a voter again that is down, is still starting, or runs an earlier release.
+/// Backoff for asking a voter again that is down or still starting.
 const PAUSES: Backoff = Backoff::new(INTERVAL, Duration::from_secs(2));
 
 /// Time limit for an answer.

@@ -12,8 +12,8 @@ use rivven_types::NodeId;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
-    core::CoreHandle,
-    runtime::scope::{NodeScope, VOTE_TIMEOUT},
+    core::{CoreHandle, network::VOTE_TIMEOUT},
+    runtime::scope::NodeScope,
 };
 
 /// Number of terms without a leader before delays start. After a split vote the next attempt should follow at once.

@@ -15,7 +15,7 @@ use openraft::{
 };
 use rivven_raft_client::{StartError, config::Timing, system::membership::Policy};
 use rivven_raft_store::{LogMonitor, MemLogStore, SnapshotStore, StoreError};
-use rivven_transport_rpc::{Transport, internal::TransportParts as _};
+use rivven_transport_rpc::Transport;
 use rivven_types::NodeId;
 use tokio::{sync::watch, time::Instant};
 
@@ -30,10 +30,10 @@ use crate::{
         log_upkeep::LogUpkeep,
         network::PeerFactory,
         node_log::{NodeLog, Store},
+        prefetch::ApplyReader,
         refill::Refill,
         snapshot_schedule::maintain_snapshots,
         tick::propose_ticks,
-        version,
         vote_lease::VoteLease,
         write_metrics::{WriteMetrics, report_lag},
     },
@@ -73,7 +73,7 @@ impl CoreConfig {
             // `maintain_snapshots` decides.
             SnapshotRule::Growth { .. } => (SnapshotPolicy::Never, MAX_SENT_ENTRIES),
         };
-        let mut config = Config {
+        let config = Config {
             cluster_name: self.cluster_name,
             heartbeat_interval: self.timing.heartbeat_ms,
             election_timeout_min: self.timing.election_min_ms,
@@ -91,9 +91,11 @@ impl CoreConfig {
             enable_elect: !self.lease_reads,
             // A node without a disk restarts empty, and a damaged log is refilled: both receive entries again.
             allow_log_reversion: Some(true),
+            backoff: Some(BACKOFF.to_owned()),
+            // `Heartbeats` sends the heartbeats.
+            enable_tick: false,
             ..Config::default()
         };
-        version::configure(&mut config, BACKOFF);
         config.validate().map(Arc::new).map_err(|error| StartError::Core {
             cause: error.to_string(),
         })
@@ -221,7 +223,7 @@ impl CoreFactory {
         let fault = FaultCell::default();
         let mut log = NodeLog::new(log, Arc::clone(&self.write_metrics));
         let machine = StateMachineAdapter {
-            log: version::ApplyReader::new(log.get_log_reader().await),
+            log: ApplyReader::new(log.get_log_reader().await),
             shared: Arc::clone(&self.shared),
             snapshots: self.snapshots.clone(),
             snapshot_state: self.snapshot_state.clone(),
@@ -312,7 +314,6 @@ impl CoreFactory {
                 super::commit_floor::run(raft.clone(), self.transport.clone(), senders),
             ));
         }
-        version::start_election_timer(core, self.node_id, self.timing, ticks);
         let heartbeats = Heartbeats {
             core: raft.clone(),
             source: Arc::clone(source),

@@ -18,7 +18,7 @@ use std::{
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver};
 use rivven_raft_client::config::Timing;
-use rivven_transport_rpc::{CallCtx, Transport, internal::TransportParts as _};
+use rivven_transport_rpc::{CallCtx, Transport};
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep_until};
 
@@ -108,11 +108,7 @@ async fn ask_voters(
     let ask = |voter| async move {
         let ctx = CallCtx::timeout(answer_timeout(voter));
         let answer = transport.call::<QuorumAge>(voter, &(), ctx).await;
-        // The first release does not know the request.
-        (
-            voter,
-            answer.err().is_none_or(|error| error.code() == "unknown-method"),
-        )
+        (voter, answer.is_ok())
     };
     let mut asked = FuturesUnordered::new();
     let mut answered = BTreeMap::<NodeId, Instant>::new();

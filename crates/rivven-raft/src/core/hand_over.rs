@@ -7,11 +7,7 @@ use rivven_raft_client::system::membership::Policy;
 use rivven_types::NodeId;
 use tokio::time::{Instant, timeout_at};
 
-use crate::{
-    core::{CoreHandle, version},
-    runtime::clock::NodeInstant,
-    types::TypeConfig,
-};
+use crate::{core::CoreHandle, runtime::clock::NodeInstant, types::TypeConfig};
 
 /// Time that the leader waits for a moment in which the next leader lacks no entries. A node that lacks entries has
 /// to sync them before its election. On a slow disk another voter could become a candidate before it.
@@ -81,10 +77,8 @@ pub(crate) async fn hand_over(
             return Err("the node was stopped".into());
         }
     }
-    let core = raft.clone();
     let triggered = raft.call(move |raft| async move {
         raft.trigger().transfer_leader(to).await?;
-        version::limit_hand_over(core, to);
         Ok::<_, RaftError<TypeConfig>>(())
     });
     triggered.await.map(|()| true).map_err(|fatal| fatal.to_string())

@@ -9,7 +9,7 @@ use std::{
 use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use rivven_raft_store::{LogMonitor, StoreError};
-use rivven_transport_rpc::{CallCtx, CallError, TaskGroup, Transport};
+use rivven_transport_rpc::{CallCtx, TaskGroup, Transport};
 use rivven_types::NodeId;
 use tokio::time::sleep;
 
@@ -20,7 +20,6 @@ use crate::{
     },
     status::StatusSource,
     types::TypeConfig,
-    wire::TransferTo,
 };
 
 /// Interval of the checks of the own log, and of the questions to other nodes.
@@ -28,9 +27,6 @@ const INTERVAL: Duration = Duration::from_millis(200);
 
 /// Time limit for the answer of another node.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Time that a leader of an earlier release gets to hand over.
-const HAND_OVER_TIME: Duration = Duration::from_secs(5);
 
 /// Parts of a node that the task uses.
 pub(crate) struct LogUpkeep {
@@ -74,7 +70,7 @@ impl LogUpkeep {
     async fn lower_floor(&self) {
         let refill = self.raft.refill();
         let mut named = BTreeSet::new();
-        for round in (0..usize::MAX).cycle() {
+        loop {
             let server = self.raft.server_metrics().borrow_watched().clone();
             let leader = server.vote.leader_id.voted_for;
             named.extend(server.membership_config.voter_ids().chain(refill.refused()));
@@ -92,20 +88,12 @@ impl LogUpkeep {
                 (node, answer)
             };
             let mut ends = BTreeMap::new();
-            let mut is_leader_outdated = false;
             for (node, answer) in join_all(named.iter().copied().map(ask)).await {
-                match answer {
-                    Ok(end) => ends.extend(end.map(|end| (node, end))),
-                    Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => {
-                        is_leader_outdated |= node == leader && server.vote.leader_id.term <= refill.term;
-                    }
-                    Err(_) => {}
+                if let Ok(Some(end)) = answer {
+                    ends.insert(node, end);
                 }
             }
             self.learn(&ends);
-            if is_leader_outdated && server.vote.committed {
-                self.ask_for_hand_over(leader, &named, round).await;
-            }
             named = ends.values().flat_map(LogEnd::voters).collect();
             sleep(INTERVAL).await;
         }
@@ -116,26 +104,6 @@ impl LogUpkeep {
         if let Some(floor) = floor_from(self.node_id, refill.term, ends) {
             refill.lower_floor(floor);
         }
-    }
-
-    /// Asks a leader of an earlier release to hand over to one of `nodes`, in turns. Such a leader never sends entries
-    /// again that this node has acknowledged to it, but its successor does.
-    async fn ask_for_hand_over(&self, leader: NodeId, nodes: &BTreeSet<NodeId>, round: usize) {
-        let others = nodes.iter().filter(|node| **node != leader);
-        let Some(to) = others.cycle().nth(round % nodes.len().max(1)) else {
-            return;
-        };
-        let asked = self
-            .transport
-            .call::<TransferTo>(leader, to, CallCtx::timeout(HAND_OVER_TIME));
-        let (answer, ()) = tokio::join!(asked, sleep(HAND_OVER_TIME));
-        tracing::info!(
-            node_id = self.node_id,
-            leader,
-            to,
-            ?answer,
-            "asked the leader to hand over for a refill"
-        );
     }
 
     /// Keeps the log's record up to date of whether other nodes vote.

@@ -24,8 +24,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, SnapshotResponse, StreamAppendError, TransferLeaderError,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, StreamAppendError,
+        TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use openraft_rt::AsyncRuntime;
@@ -41,11 +41,10 @@ use crate::{
     core::{
         give_way::Silence,
         refill::AskLogEnd,
-        version,
         vote_lease::VoteLease,
         write_metrics::{WriteMetrics, replicate_seconds},
     },
-    runtime::{NodeRuntime, scope::VOTE_TIMEOUT},
+    runtime::NodeRuntime,
     snapshots::rate::SnapshotRate,
     state::{sender_check::SenderCheck, snapshot::SnapshotData},
     status::Metrics,
@@ -59,6 +58,10 @@ use crate::{
 
 /// Time without progress after which a snapshot transfer fails, for example because the peer's disk is slow.
 const SNAPSHOT_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time limit for the answer to a vote request. Longer than the delays between elections, because a vote counts
+/// until the next term starts.
+pub(crate) const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time limit for a peer to restore a received snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_mins(10);
@@ -209,19 +212,19 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         mut request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> RpcResult<version::AppendResponse> {
+    ) -> RpcResult<AppendResult<TypeConfig>> {
         let fitting = append::fitting(&request.entries, MAX_APPEND_BYTES);
         request.entries.truncate(fitting);
         self.send_append(request, option)
             .await
-            .map(version::append_response)
+            .map(|result| result.map_err(AppendError::from))
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<version::StreamResponse>>>>
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -232,7 +235,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             wait_for_disk: peer.write_metrics.wait_for_disk(),
         };
         let results = pipeline::stream_append(requests, send, follower);
-        let for_core = move |results| version::stream_responses(results, move || peer.log_end().boxed());
+        let for_core = move |results| append::with_conflict_hints(results, move || peer.log_end().boxed());
         results.map_ok(for_core).boxed()
     }
 
@@ -314,7 +317,6 @@ impl Peer {
         if self.silence.applies_to(&request.vote) {
             return Err(Unreachable::from_string("this leader reaches no quorum and gives way").into());
         }
-        let request = version::checked_request(request);
         let prev = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         let response = if matches!(self.stream, CallStream::Heartbeat) && request.entries.is_empty() {
@@ -405,7 +407,7 @@ impl Peer {
 }
 
 fn wire_vote(request: &VoteRequest<TypeConfig>) -> WireVoteRequest {
-    WireVoteRequest::new(request, version::overrides_lease(request))
+    WireVoteRequest::new(request, request.leadership_transfer_from.is_some())
 }
 
 /// Error that makes the core back off and offer the snapshot again.

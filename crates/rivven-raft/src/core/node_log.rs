@@ -10,7 +10,7 @@ use openraft::{
 use rivven_raft_store::{MemLogStore, RedbLogReader, RedbLogStore};
 
 use crate::{
-    core::{version, write_metrics::WriteMetrics},
+    core::{prefetch::entries_to_apply, write_metrics::WriteMetrics},
     types::{LogEntry, LogId, TypeConfig, Vote, codec::LogCodec},
 };
 
@@ -57,8 +57,7 @@ impl RaftLogReader<TypeConfig> for NodeLogReader {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
-        let entries = either!(NodeLogReader, self, log => log.limited_get_log_entries(start, end).await)?;
-        Ok(version::checked_read(entries, start))
+        either!(NodeLogReader, self, log => log.limited_get_log_entries(start, end).await)
     }
 
     async fn entries_stream<RB>(
@@ -69,7 +68,7 @@ impl RaftLogReader<TypeConfig> for NodeLogReader {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         // The core calls this only for entries that it is about to apply.
-        version::entries_to_apply(match self {
+        entries_to_apply(match self {
             Self::Memory(log) => Either::Left(log.entries_stream(range).await),
             Self::File(log) => Either::Right(log.entries_stream(range).await),
         })

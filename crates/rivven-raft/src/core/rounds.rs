@@ -7,14 +7,14 @@
 use std::{pin::pin, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use openraft::{Raft, errors::ClientWriteError};
+use openraft::{Raft, errors::ClientWriteError, raft::WriteOption};
 use rivven_raft_client::{command::LogCommand, wire::ProposeResponse};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep_until},
 };
 
-use super::{adapter::StateMachineAdapter, version};
+use super::adapter::StateMachineAdapter;
 use crate::{
     runtime::scope::NodeScope,
     types::{TypeConfig, WriteResults},
@@ -120,7 +120,7 @@ async fn run(raft: Raft<TypeConfig, StateMachineAdapter>, mut waiting: mpsc::Rec
         }
         began = Instant::now();
         if !callers.is_empty()
-            && let Ok(results) = version::write_many(&raft, commands).await
+            && let Ok(results) = raft.client_write_many(commands, WriteOption::default()).await
         {
             unanswered += callers.len();
             rounds.push(answer(results, callers));

@@ -1,5 +1,4 @@
-//! Tests of the faults that `docs/design/openraft.md` lists. The stable openraft passes them by itself, and the alpha
-//! with our guards.
+//! Tests of the behaviour of openraft that a node relies on (`docs/design/openraft.md`).
 
 use std::{assert_matches, collections::BTreeMap, ops::RangeInclusive};
 
@@ -13,6 +12,7 @@ use rivven_transport_rpc::{LinkProfile, Router, Transport};
 use rivven_types::{ClusterId, NodeId};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
+use tracing_subscriber::{filter::Targets, layer::SubscriberExt as _};
 
 use super::*;
 use crate::{
@@ -267,7 +267,8 @@ async fn appends_do_not_wake_the_tasks_that_wait_for_another_leader() {
 async fn log_at_end(filter: &str, is_shutdown: bool) -> String {
     let file = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap());
-    let subscriber = subscriber.with_ansi(false).with_env_filter(filter).finish();
+    let subscriber = subscriber.with_ansi(false).finish();
+    let subscriber = subscriber.with(filter.parse::<Targets>().unwrap());
     // With a single subscriber in the process, the thread of another test could disable a line of the log for all.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _subscribed = tracing::subscriber::set_default(subscriber);

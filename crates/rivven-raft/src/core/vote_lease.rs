@@ -19,9 +19,6 @@ use crate::{
 /// Tenths of a lease that a leader uses. The rest allows for differences between clocks.
 const SHARE: u32 = 9;
 
-/// Time after which a follower that does not name its lease is asked again.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
-
 /// Vote lease of a node with lease reads enabled. A core that has just started does not know which leases were
 /// granted before, so it assumes one that starts at that moment.
 #[derive(Debug)]
@@ -35,11 +32,10 @@ pub(crate) struct VoteLease {
 
 /// Lease that a follower has granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Grant {
-    /// The leader with this vote may rely on it until then.
-    Until(WireVote, Instant),
-    /// The follower did not know the request then: it runs an earlier release, or was starting.
-    Unknown(Instant),
+struct Grant {
+    /// Vote of the leader that may rely on the lease.
+    leader: WireVote,
+    until: Instant,
 }
 
 impl VoteLease {
@@ -56,27 +52,10 @@ impl VoteLease {
     /// Records that `voter` granted `lease` in answer to a heartbeat that `leader` had `sent` then.
     pub(crate) fn record_grant(&self, voter: NodeId, leader: WireVote, sent: Instant, lease: Duration) {
         let until = sent + self.clock_speed.real_time(lease * SHARE / 10);
-        self.record(voter, Grant::Until(leader, until));
-    }
-
-    /// Records that `voter` does not know the request for its lease.
-    pub(crate) fn record_unknown(&self, voter: NodeId) {
-        self.record(voter, Grant::Unknown(Instant::now()));
-    }
-
-    fn record(&self, voter: NodeId, grant: Grant) {
         let mut grants = self.grants();
-        if grants.insert(voter, grant).is_none() {
-            grants.retain(|_, grant| match grant {
-                Grant::Until(_, until) => Instant::now() < *until,
-                Grant::Unknown(at) => at.elapsed() < ASK_AGAIN,
-            });
+        if grants.insert(voter, Grant { leader, until }).is_none() {
+            grants.retain(|_, grant| Instant::now() < grant.until);
         }
-    }
-
-    /// Returns whether `voter` is worth asking for its lease.
-    pub(crate) fn may_grant(&self, voter: NodeId) -> bool {
-        !matches!(self.grants().get(&voter), Some(Grant::Unknown(at)) if at.elapsed() < ASK_AGAIN)
     }
 
     /// Longest time since a quorum's confirmation for which `leader` may answer a lease read that has begun: the share
@@ -86,7 +65,9 @@ impl VoteLease {
         let now = Instant::now();
         let is_bound = |voter| {
             voter == leader.node
-                || matches!(grants.get(&voter), Some(Grant::Until(to, until)) if *to == leader && now < *until)
+                || grants
+                    .get(&voter)
+                    .is_some_and(|grant| grant.leader == leader && now < grant.until)
         };
         if is_quorum(members, is_bound) {
             self.lease * SHARE / 10
@@ -137,16 +118,12 @@ mod tests {
         let members = Membership::new(vec![[1, 2, 3].into()], BTreeMap::from(members)).unwrap();
         let leader = |term| WireVote::from(types::vote(term, 1, true));
         let age = |term| leases.max_confirmation_age(leader(term), &members);
-        leases.record_unknown(3);
-        assert!(leases.may_grant(2) && !leases.may_grant(3));
         assert_eq!(age(5), ms(0));
         leases.record_grant(2, leader(5), Instant::now(), ms(100));
         tokio::time::sleep(ms(89)).await;
         assert_eq!((age(5), age(6)), (ms(900), ms(0)));
         tokio::time::sleep(ms(1)).await;
         assert_eq!(age(5), ms(0));
-        tokio::time::sleep(ASK_AGAIN).await;
-        assert!(leases.may_grant(3));
     }
 
     #[tokio::test(start_paused = true)]

@@ -16,7 +16,7 @@ use openraft::{
 };
 use rivven_raft_client::StateMachine;
 use rivven_raft_store::{LogOptions, NodeDir, RedbLogStore, WriterMode};
-use rivven_transport_rpc::{Router, Transport, internal::TransportParts as _};
+use rivven_transport_rpc::{Router, Transport};
 use rivven_types::{InstanceId, NodeId, PeerAddr};
 
 use crate::{

@@ -8,11 +8,13 @@ mod watch_cost;
 
 use std::{assert_matches, collections::BTreeMap, sync::Arc, time::Duration};
 
-use rivven_raft_client::{Client, ProposeOptions, session::Submitter};
-use rivven_raft_client::{Consistency, ProposeError, RIVVEN_FEATURE, RaftConfig, system::SystemCommand};
+use rivven_raft_client::{Client, ProposalId, ProposeOptions, session::Submitter};
+use rivven_raft_client::{
+    Consistency, ProposeError, RIVVEN_FEATURE, RIVVEN_LEVEL, RaftConfig, system::SystemCommand,
+};
 use rivven_transport_rpc::{
     LocalIdentity, MemoryNetwork, Outcome, Router,
-    identity::{Access, AccessRole, KeyGrant, Principal, Role},
+    identity::{Access, AccessRole, KeyGrant, Principal, Rights, Role},
 };
 use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr};
 use tokio::time::{Instant, sleep, timeout};
@@ -26,6 +28,11 @@ type Node = RaftNode<KvStore>;
 
 /// Starts a node that belongs to no group yet.
 async fn start(network: &MemoryNetwork, node_id: NodeId) -> Node {
+    start_supporting(network, node_id, RIVVEN_LEVEL).await
+}
+
+/// Starts a node that supports this `level` of the library's feature.
+async fn start_supporting(network: &MemoryNetwork, node_id: NodeId, level: u32) -> Node {
     let router = Router::new();
     let transport = network.join(identity(node_id), router.clone()).unwrap();
     let config = RaftConfig {
@@ -36,15 +43,20 @@ async fn start(network: &MemoryNetwork, node_id: NodeId) -> Node {
     };
     let builder = RaftNode::builder(config)
         .transport(transport, router)
+        .feature(RIVVEN_FEATURE, level)
         .seed(node_id);
     builder.state_machine(KvStore::new()).start().await.unwrap()
 }
 
 /// Starts three nodes on one network.
 async fn group(network: &MemoryNetwork) -> Vec<Node> {
+    group_supporting(network, RIVVEN_LEVEL).await
+}
+
+async fn group_supporting(network: &MemoryNetwork, level: u32) -> Vec<Node> {
     let mut nodes = Vec::new();
     for node_id in 1..=3 {
-        nodes.push(start(network, node_id).await);
+        nodes.push(start_supporting(network, node_id, level).await);
     }
     nodes[0].initialize(members()).await.unwrap();
     for node in &nodes {
@@ -382,29 +394,24 @@ async fn what_a_client_adds_through_any_member_counts_towards_its_quota() {
         address: None,
         access: Access::ADMIN,
     });
-    let put = async |node: &Node, key: &str| {
-        let put = node.propose(KvCommand::put(key, "v"));
-        Arc::clone(&billing).scope(put).await.unwrap();
-    };
-    put(&nodes[0], "before").await;
-    let level = nodes[0].finalize_feature(RIVVEN_FEATURE, 4).await;
-    assert_eq!(level.unwrap(), 4);
     for (node, key) in nodes.iter().zip(["a", "b", "c"]) {
-        // The level is known here once the node has applied it.
-        node.read(Consistency::Linearizable, |_| ()).await.unwrap();
-        put(node, key).await;
+        let for_billing = node.on_behalf_of(Rights::of(Arc::clone(&billing)));
+        // The rights are part of the handle, so they reach another task.
+        let moved = for_billing.clone();
+        let put = tokio::spawn(async move { moved.propose(KvCommand::put(key, "v")).await });
+        put.await.unwrap().unwrap();
         node.propose(KvCommand::put(format!("{key} of the member"), "v"))
             .await
             .unwrap();
         let ttl = Duration::from_secs(60);
-        let session = Arc::clone(&billing).scope(node.open_session(ttl)).await.unwrap();
+        let session = for_billing.open_session(ttl).await.unwrap();
         let again = session.propose(KvCommand::put(format!("{key} in a session"), "v"), ttl);
-        Arc::clone(&billing).scope(again).await.unwrap();
+        again.await.unwrap();
     }
     let used = nodes[0].read(Consistency::Linearizable, |kv| {
         (kv.used_by("client/billing").keys, kv.used().keys)
     });
-    assert_eq!(used.await.unwrap().value, (6, 10));
+    assert_eq!(used.await.unwrap().value, (6, 9));
     let sessions = nodes[0].client_sessions().await;
     assert_eq!(sessions, BTreeMap::from([("client/billing".to_owned(), 3)]));
     assert_eq!(nodes[0].session_count(), 3);
@@ -420,18 +427,18 @@ async fn a_restricted_client_uses_only_leases_and_sessions_of_its_own() {
             prefix: format!("{name}/"),
             may_write: true,
         };
-        Arc::new(Principal {
+        let principal = Principal {
             name: format!("client/{name}"),
             address: None,
             access: Access::new(AccessRole::Client, vec![grant]).unwrap(),
-        })
+        };
+        nodes[0].on_behalf_of(Rights::of(Arc::new(principal)))
     };
     let one = holder("one");
     let two = holder("two");
     let ttl = Duration::from_secs(60);
-    let node = &nodes[0];
-    let run = async |client: &Arc<Principal>, command| {
-        let response = Arc::clone(client).scope(node.propose(command)).await;
+    let run = async |client: &Node, command| {
+        let response = client.propose(command).await;
         match response.unwrap() {
             KvResponse::Refused(refusal) => Err(refusal.code.to_string()),
             response => Ok(response),
@@ -441,15 +448,12 @@ async fn a_restricted_client_uses_only_leases_and_sessions_of_its_own() {
         Ok(KvResponse::Leased { lease, .. }) => lease,
         other => panic!("{other:?}"),
     };
-    node.finalize_feature(RIVVEN_FEATURE, 4).await.unwrap();
     let lease = grant(&one).await;
     let attached = |lease| KvCommand::Put {
         key: "two/1".into(),
         value: "v".into(),
         lifetime: Lifetime::Lease(lease),
     };
-    run(&two, attached(lease)).await.unwrap();
-    node.finalize_feature(RIVVEN_FEATURE, 5).await.unwrap();
     for command in [
         attached(lease),
         KvCommand::Txn(KvTxn::new().then(KvOp::Put {
@@ -469,15 +473,17 @@ async fn a_restricted_client_uses_only_leases_and_sessions_of_its_own() {
     let own = grant(&two).await;
     run(&two, attached(own)).await.unwrap();
 
-    let session = Arc::clone(&one).scope(node.open_session(ttl)).await.unwrap();
-    let write = || session.propose(KvCommand::put("one/2", "v"), ttl);
-    let lost = Arc::clone(&two).scope(write()).await.unwrap_err();
+    let session = one.open_session(ttl).await.unwrap();
+    let put = || KvCommand::put("one/2", "v");
+    let in_session = ProposeOptions {
+        deadline: ttl,
+        id: Some(ProposalId {
+            session: session.id(),
+            seq: 1,
+        }),
+    };
+    let lost = two.propose_with(put(), in_session).await.unwrap_err();
     assert_eq!(lost.code(), "session-lost");
-    assert!(
-        Arc::clone(&two)
-            .scope(node.close_session(session.id()))
-            .await
-            .is_err()
-    );
-    Arc::clone(&one).scope(write()).await.unwrap();
+    assert!(two.close_session(session.id()).await.is_err());
+    session.propose(put(), ttl).await.unwrap();
 }

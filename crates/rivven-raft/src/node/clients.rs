@@ -9,11 +9,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use rivven_kv::Refusal;
 use rivven_raft_client::submit::Proposal;
-use rivven_raft_client::{
-    StateMachine,
-    command::{ClientCommand, Sender},
-    wire::ProposeResponse,
-};
+use rivven_raft_client::{StateMachine, wire::ProposeResponse};
 use rivven_transport_rpc::identity::{Principal, Rights};
 use tokio::time::Instant;
 
@@ -23,20 +19,10 @@ use crate::{
     node::{Inner, cut_off::without_leader},
 };
 
-/// Rights with which a handle of the node acts: those of a member, unless [`Rights::scope`] names a sender.
-pub(crate) fn rights_of_handle() -> Rights {
-    Principal::current().map_or(Rights::MEMBER, Rights::of)
-}
-
 impl Inner {
-    /// Client that a proposal with `rights` names, once the cluster records the names of clients.
-    pub(crate) fn sender(&self, rights: &Rights) -> Option<Sender> {
-        let level = self.shared.numbers().rivven_level;
-        let principal = rights.sender().filter(|_| level >= ClientCommand::LEVEL)?;
-        Some(Sender {
-            principal: Arc::clone(principal),
-            level,
-        })
+    /// Client that a proposal with `rights` names. The log of an attached group names none.
+    pub(crate) fn sender(&self, rights: &Rights) -> Option<Arc<Principal>> {
+        rights.sender().filter(|_| !self.shared.is_attached()).cloned()
     }
 
     /// Counts proposals of the client that has `rights`, and waits until they have their
@@ -110,19 +96,23 @@ impl Inner {
         });
         self.charge_answer(&client.name, bytes.sum());
     }
-
-    /// See [`RaftNode::limits_clients`].
-    pub(crate) fn limits_clients(&self) -> bool {
-        self.shared.numbers().rivven_level >= ClientCommand::LEVEL
-    }
 }
 
 impl<S: StateMachine> RaftNode<S> {
-    /// Whether commands contain the client that they come from, so that quotas apply. Needs level 4 of the feature
-    /// `rivven`.
+    /// Returns a handle of the same node that acts for a client of your own server. Its commands carry the client's
+    /// name, so that quotas and the ownership of leases and sessions apply. Its reads and proposals count against the
+    /// client's rate.
+    ///
+    /// The handle does not check which keys the client may use.
     #[must_use]
-    pub fn limits_clients(&self) -> bool {
-        self.inner().limits_clients()
+    pub fn on_behalf_of(&self, rights: Rights) -> Self {
+        Self::owned(Arc::clone(&self.handle.owner), rights)
+    }
+
+    /// Rights with which this handle acts: those of a member, unless it comes from [`Self::on_behalf_of`].
+    #[must_use]
+    pub const fn rights(&self) -> &Rights {
+        &self.handle.rights
     }
 
     /// Counts `bytes` that your own server sends to `client` against its rate on this node, where 4 KiB count as one

@@ -1,6 +1,7 @@
 //! Feature levels as an operator sees them: the finalised ones, and those that the members support.
 
 mod auto;
+mod base_level;
 #[cfg(test)]
 mod tests;
 
@@ -28,7 +29,7 @@ use crate::{
     wire::SupportedLevels,
 };
 
-pub(crate) use self::auto::finalize_when_agreed;
+pub(crate) use self::{auto::finalize_when_agreed, base_level::reach_base_level};
 
 /// The feature levels of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -135,7 +136,7 @@ impl Inner {
         level: u32,
     ) -> BoxFuture<'a, Result<u32, FinalizeError>> {
         async move {
-            // The leader checks this too, except in the first release.
+            // The leader checks this too, but its refusal has no field for the member.
             check_members(&self.ask_levels().await, feature, level)?;
             let command = SystemCommand::Finalize {
                 feature: feature.to_owned(),

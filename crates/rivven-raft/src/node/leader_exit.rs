@@ -14,7 +14,7 @@ use std::{
 
 use futures_util::future::join_all;
 use openraft::{async_runtime::watch::WatchReceiver, raft::TransferLeaderRequest};
-use rivven_transport_rpc::{CallCtx, Rejection, Router, internal::TransportParts as _, methods};
+use rivven_transport_rpc::{CallCtx, Rejection, Router, methods};
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep_until};
 

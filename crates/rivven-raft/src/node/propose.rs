@@ -1,12 +1,12 @@
 //! Proposals of a node: forwarded to the leader, which checks them and passes their commands to the core.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
 use rivven_kv::Refusal;
 use rivven_raft_client::{
     FinalizeError, ProposeError, StateMachine,
-    command::{LogCommand, Sender},
+    command::LogCommand,
     error::leader_replaced,
     limits::ProposalLimits,
     system::{Needs, SystemCommand},
@@ -16,7 +16,10 @@ use rivven_raft_client::{
     ProposeOptions,
     submit::{Attempt, Attempting, Proposal, Proposer, SUPERSEDED_GRACE},
 };
-use rivven_transport_rpc::CallError;
+use rivven_transport_rpc::{
+    CallError,
+    identity::{Principal, Rights},
+};
 use rivven_types::NodeId;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -24,8 +27,7 @@ use crate::{
     RaftNode,
     core::{CoreHandle, leader_lease::await_renewal},
     node::{
-        Inner,
-        clients::rights_of_handle,
+        Handle, Inner,
         features::{MemberLevels, check_members},
         outcomes::End,
     },
@@ -74,7 +76,7 @@ impl<S: StateMachine> RaftNode<S> {
         command: S::Command,
         options: ProposeOptions,
     ) -> Result<S::Response, ProposeError> {
-        <dyn Proposer>::propose::<S>(&**self.inner(), command, options).await
+        <dyn Proposer>::propose::<S>(&self.handle, command, options).await
     }
 
     /// Applies `commands` in order and returns the outcome of each, in the same order.
@@ -93,20 +95,47 @@ impl<S: StateMachine> RaftNode<S> {
         commands: impl IntoIterator<Item = S::Command>,
         within: Duration,
     ) -> Vec<Result<S::Response, ProposeError>> {
-        <dyn Proposer>::propose_many::<S>(&**self.inner(), commands, within).await
+        <dyn Proposer>::propose_many::<S>(&self.handle, commands, within).await
     }
 }
 
+impl Proposer for Handle {
+    fn limits(&self) -> &ProposalLimits {
+        &self.owner.inner().proposal_limits
+    }
+
+    fn client(&self) -> Option<Arc<Principal>> {
+        self.owner.inner().sender(&self.rights)
+    }
+
+    fn attempt<'a>(&'a self, proposals: &'a [Proposal], deadline: Instant) -> Attempting<'a> {
+        self.owner.inner().attempt_with(&self.rights, proposals, deadline)
+    }
+}
+
+/// Proposals of the node's own tasks.
 impl Proposer for Inner {
     fn limits(&self) -> &ProposalLimits {
         &self.proposal_limits
     }
 
-    fn client(&self) -> Option<Sender> {
-        self.sender(&rights_of_handle())
+    fn client(&self) -> Option<Arc<Principal>> {
+        None
     }
 
     fn attempt<'a>(&'a self, proposals: &'a [Proposal], deadline: Instant) -> Attempting<'a> {
+        async move { self.attempt_with(&Rights::MEMBER, proposals, deadline).await }.boxed()
+    }
+}
+
+impl Inner {
+    /// Offers `proposals` of a caller with `rights` to the leader, once.
+    fn attempt_with<'a>(
+        &'a self,
+        rights: &'a Rights,
+        proposals: &'a [Proposal],
+        deadline: Instant,
+    ) -> Attempting<'a> {
         async move {
             let count = proposals.len();
             if let Some(refused) = self.abandoned.refusal() {
@@ -116,10 +145,7 @@ impl Proposer for Inner {
                 let cause = self.no_quorum().unwrap_or_else(|| "no leader is known".into());
                 return Ok(Attempt::Retry(cause));
             };
-            let load = match self
-                .admit_proposals(&rights_of_handle(), proposals, deadline)
-                .await
-            {
+            let load = match self.admit_proposals(rights, proposals, deadline).await {
                 Ok(load) => load,
                 Err(response) => return Ok(Attempt::answered(leader, count, Ok(vec![response; count]))),
             };
@@ -136,9 +162,7 @@ impl Proposer for Inner {
         }
         .boxed()
     }
-}
 
-impl Inner {
     /// Has `leader` propose commands, which may be this node. Returns the response to each.
     pub(crate) async fn propose_at(
         &self,
@@ -220,6 +244,11 @@ impl Inner {
         proposals: &[Proposal],
         deadline: Instant,
     ) -> (Vec<ProposeResponse>, Option<u64>) {
+        if self.is_below_base_level()
+            && let Err(response) = Box::pin(self.write_base_level(raft, deadline)).await
+        {
+            return (vec![response; proposals.len()], None);
+        }
         let mut responses: Vec<Option<ProposeResponse>> = Vec::with_capacity(proposals.len());
         let mut commands = Vec::with_capacity(proposals.len());
         let levels = self.ask_levels_for(proposals).await;

@@ -10,16 +10,11 @@ use std::{
     time::Duration,
 };
 
-use rivven_transport_rpc::{CallCtx, CallError, internal::TransportParts as _};
+use rivven_transport_rpc::CallCtx;
 use rivven_types::internal::Backoff;
 use tokio::time::Instant;
 
-use crate::{
-    Role,
-    node::Inner,
-    status::TOLERANCE,
-    wire::{Freshness, QuorumAge},
-};
+use crate::{Role, node::Inner, status::TOLERANCE, wire::QuorumAge};
 
 /// Interval of the requests to the leader.
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
@@ -107,12 +102,6 @@ async fn ask(node: &Inner) -> Result<Instant, String> {
         Ok(None) => Err(format!(
             "node {leader}, the last known leader, does not lead any more"
         )),
-        // A leader of an earlier release does not know the request; a read index proves its quorum instead.
-        Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => {
-            let round = node.read_index(leader, Freshness::Round, Instant::now() + timeout);
-            let proven = round.await.map(|_index| asked);
-            proven.map_err(|_| format!("no quorum follows node {leader}, the last known leader"))
-        }
         Err(error) => Err(format!("the last known leader does not answer: {error}")),
     }
 }

@@ -9,14 +9,13 @@ use openraft::{
     raft::linearizable_read::LinearizerOption,
 };
 use rivven_raft_client::{Consistency, Read, ReadError, StateMachine, error::not_leader};
-use rivven_transport_rpc::internal::TransportParts as _;
 use rivven_types::{NodeId, internal::Backoff};
 use tokio::time::{Instant, timeout_at};
 
 use super::RETRY_INTERVAL;
 use crate::{
     RaftNode,
-    node::{Inner, clients::rights_of_handle, outcomes::End, read_index::ReadIndexFailure},
+    node::{Inner, outcomes::End, read_index::ReadIndexFailure},
     state::erased::{ErasedMachine, typed},
     wire::Freshness,
 };
@@ -54,8 +53,10 @@ impl<S: StateMachine> RaftNode<S> {
         if consistency != Consistency::Stale {
             self.inner().abandoned.check_read()?;
         }
-        let rights = rights_of_handle();
-        let admitted = self.inner().admit_read(&rights, Instant::now() + within).await;
+        let admitted = self
+            .inner()
+            .admit_read(self.rights(), Instant::now() + within)
+            .await;
         admitted.map_err(ReadError::Refused)?;
         let read = |machine: &dyn ErasedMachine| read(typed(machine));
         self.inner().read_erased(consistency, within, read).await

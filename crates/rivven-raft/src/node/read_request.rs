@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_raft_client::submit::unless_replaced;
 use rivven_raft_client::{ReadError, StateMachine, error::not_leader};
-use rivven_transport_rpc::{CallCtx, CallError, Caller, Rejection, methods};
+use rivven_transport_rpc::{CallCtx, Caller, Rejection, methods};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::{
     RaftNode, Role,
     node::{Inner, read_index::ReadIndexFailure},
-    wire::{Freshness, ReadIndex, WireReadIndexResponse},
+    wire::{Freshness, WireReadIndexResponse},
 };
 
 methods! {
@@ -141,23 +141,14 @@ impl Inner {
         let asked = Instant::now();
         let ctx = CallCtx::until(deadline);
         let call = async {
-            match self.transport.call::<ControlReadIndex>(leader, &proof, ctx).await {
-                // The leader runs an earlier release.
-                Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => {
-                    let how = match proof {
-                        Proof::Round | Proof::Recent => Freshness::Round,
-                        Proof::Lease => Freshness::Lease,
-                    };
-                    self.transport.call::<ReadIndex>(leader, &how, ctx).await
+            let answer = self.transport.call::<ControlReadIndex>(leader, &proof, ctx).await;
+            answer.map(|(index, quorum_age)| {
+                if let Some(confirmed) = quorum_age.and_then(|age| asked.checked_sub(age)) {
+                    self.source.learn_quorum(Ok(confirmed));
+                    self.source.quorum_reported.notify_waiters();
                 }
-                answer => answer.map(|(index, quorum_age)| {
-                    if let Some(confirmed) = quorum_age.and_then(|age| asked.checked_sub(age)) {
-                        self.source.learn_quorum(Ok(confirmed));
-                        self.source.quorum_reported.notify_waiters();
-                    }
-                    index
-                }),
-            }
+                index
+            })
         };
         match unless_replaced(call, self.source.superseded(leader)).await {
             None => Err(ReadIndexFailure::NotLeader(None)),

@@ -2,17 +2,9 @@
 
 use std::time::Duration;
 
-use rivven_raft_client::{
-    Digest, ProposeError, SessionId, StateMachine, command::Sender, limits::ProposalLimits,
-};
-use rivven_raft_client::{
-    Session,
-    session::Submitter,
-    submit::{Attempting, Proposal, Proposer},
-};
-use tokio::time::Instant;
+use rivven_raft_client::{Digest, ProposeError, Session, SessionId, StateMachine, session::Submitter};
 
-use super::{Owner, RaftNode};
+use super::RaftNode;
 
 /// Time limit of a node for opening, renewing and closing a session, and for finalising a feature level.
 pub(super) const SYSTEM_DEADLINE: Duration = Duration::from_secs(5);
@@ -68,20 +60,6 @@ impl<S: StateMachine> RaftNode<S> {
     }
 
     fn session_submitter(&self) -> Submitter {
-        Submitter::new(self.owner().clone(), SYSTEM_DEADLINE)
-    }
-}
-
-impl Proposer for Owner {
-    fn limits(&self) -> &ProposalLimits {
-        self.inner().limits()
-    }
-
-    fn client(&self) -> Option<Sender> {
-        Proposer::client(&**self.inner())
-    }
-
-    fn attempt<'a>(&'a self, proposals: &'a [Proposal], deadline: Instant) -> Attempting<'a> {
-        Proposer::attempt(&**self.inner(), proposals, deadline)
+        self.submitter(SYSTEM_DEADLINE)
     }
 }

@@ -8,7 +8,7 @@ use rivven_raft_store::{
 };
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{BackupReport, LogPosition, OfflineError, verify_backup};
+use super::{BackupReport, LogPosition, OfflineError, Trust, verify_backup};
 use crate::types::{LogEntry, TypeConfig, codec::LogCodec};
 
 /// Content of an intact log: all its pages were read and verified.
@@ -104,7 +104,9 @@ pub fn check_dir(dir: &NodeDir) -> Result<DirCheck, OfflineError> {
         (log, condition) => (summary(&log), !matches!(condition, LogCondition::Whole)),
     };
     let newest = SnapshotStore::<TypeConfig, LogCodec>::newest(dir.snapshots_path(), dir.cluster())?;
-    let snapshot = newest.map(|newest| verify_backup(&newest.path())).transpose()?;
+    let snapshot = newest
+        .map(|newest| verify_backup(&newest.path(), &Trust::AnySigner))
+        .transpose()?;
     let reached = snapshot.as_ref().map(|snapshot| snapshot.last.index);
     match log.purged.filter(|purged| reached < Some(purged.index)) {
         Some(purged) => Err(OfflineError::NoState {

@@ -16,16 +16,11 @@ use rivven_raft_store::{SnapshotError, SnapshotFile};
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 use serde::{Deserialize, Serialize};
 
-use super::{BackupSignature, OfflineError, TERM_GAP, voters};
+use super::{BackupSignature, OfflineError, TERM_GAP, Trust, voters};
 use crate::{
     backup::attachments,
     types::{LogId, StoredMembership, TypeConfig, codec::LogCodec, term_of},
 };
-
-#[cfg(feature = "signed-backups")]
-use super::signature::{Authorities, check_signature};
-#[cfg(not(feature = "signed-backups"))]
-use super::unsigned::{Authorities, check_signature};
 
 /// Position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -137,16 +132,16 @@ impl BackupReport {
     }
 }
 
-/// Verifies all checksums of a backup. Changes nothing, needs no running node, and uses a few hundred kilobytes of
-/// memory. Blocks.
+/// Verifies all checksums of a backup, and its signature. Changes nothing, needs no running node, and uses a few
+/// hundred kilobytes of memory. Blocks.
 ///
 /// Whether this release and the application can decode the state is only checked by a restore, before it creates
 /// anything.
 ///
 /// # Errors
-/// The file cannot be read, is damaged, or was written by a newer release.
-pub fn verify_backup(file: &Path) -> Result<BackupReport, OfflineError> {
-    open(file, None).map(|backup| backup.report)
+/// The file cannot be read, is damaged, was written by a newer release, or has no signer that `trust` accepts.
+pub fn verify_backup(file: &Path, trust: &Trust) -> Result<BackupReport, OfflineError> {
+    open(file, trust).map(|backup| backup.report)
 }
 
 /// Verified backup.
@@ -157,7 +152,7 @@ pub(super) struct OpenBackup {
     pub(super) state_len: Option<u64>,
 }
 
-pub(super) fn open(path: &Path, authorities: Option<&Authorities>) -> Result<OpenBackup, OfflineError> {
+pub(super) fn open(path: &Path, trust: &Trust) -> Result<OpenBackup, OfflineError> {
     let file = SnapshotFile::open::<LogCodec>(path).map_err(|error| of_backup(error, path))?;
     let damaged = |detail: &str| OfflineError::BackupDamaged {
         path: path.to_path_buf(),
@@ -173,13 +168,11 @@ pub(super) fn open(path: &Path, authorities: Option<&Authorities>) -> Result<Ope
         path: path.to_path_buf(),
         source,
     })?;
-    let signature = match (&trailer, authorities) {
-        (Some(trailer), _) => check_signature(&file, path, trailer, authorities)?,
-        (None, None) => None,
-        (None, Some(_)) => {
-            let path = path.to_path_buf();
-            return Err(OfflineError::BackupNotSigned { path });
-        }
+    let signature = cfg_select! {
+        feature = "signed-backups" => super::signature::check_signature(&file, path, trailer.as_ref(), trust)?,
+        _ => match trust {
+            Trust::AnySigner => None,
+        },
     };
     let meta = file.meta();
     let last = meta.last_log_id.as_ref();
@@ -248,15 +241,4 @@ fn compressor(path: &Path) -> Option<&'static str> {
         [b'B', b'Z', b'h', _] => Some("bzip2"),
         _ => None,
     }
-}
-
-/// [`verify_backup`](crate::recovery::verify_backup), which also proves that a node of the backup's cluster wrote it: one of
-/// `authorities` has issued the certificate that the backup is signed with.
-///
-/// # Errors
-/// As [`verify_backup`](crate::recovery::verify_backup); [`OfflineError::BackupNotSigned`] and
-/// [`OfflineError::BackupNotAuthentic`].
-#[cfg(feature = "signed-backups")]
-pub fn verify_backup_from(file: &Path, authorities: &Authorities) -> Result<BackupReport, OfflineError> {
-    open(file, Some(authorities)).map(|backup| backup.report)
 }

@@ -15,7 +15,7 @@ use rivven_raft_store::{LogOptions, NodeDir, RedbLogStore, SnapshotError, Writer
 use rivven_types::PeerAddr;
 
 use super::{
-    OfflineError, SoleMember, append_refounding,
+    OfflineError, SoleMember, Trust, append_refounding,
     report::{BackupReport, OpenBackup, open},
     voters,
 };
@@ -24,11 +24,6 @@ use crate::{
     state::erased::{MachineType, decoded::Decoded},
     types::{self, TypeConfig, codec::LogCodec},
 };
-
-#[cfg(feature = "signed-backups")]
-use super::signature::Authorities;
-#[cfg(not(feature = "signed-backups"))]
-use super::unsigned::Authorities;
 
 /// Settings of the first node of the new group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,9 +35,12 @@ pub struct RestoreAs {
     pub features: Levels,
     /// Current time in milliseconds since 1970, for the record of the restore. Ids and fencing tokens continue by it.
     pub at_ms: u64,
+    /// Whether the new group takes the place of the backup's own cluster, under its id. You must then keep the old
+    /// members from serving beside it, as `rivven-cluster` does with its foundings.
+    pub in_place: bool,
 }
 
-/// Creates a new group of one node in `dir` from a backup of another cluster.
+/// Creates a new group of one node in `dir` from a backup.
 ///
 /// The replicated state is restored completely: the application's state, sessions and feature levels. The members
 /// are not: the node leads alone, the data directories of the old group are excluded, and other nodes join as
@@ -54,37 +52,36 @@ pub struct RestoreAs {
 /// then leaves no directory that a node could be started with.
 ///
 /// # Errors
-/// The backup is damaged, belongs to the same cluster or cannot be decoded by this release, or the disk has failed.
+/// The backup is damaged, has no signer that `trust` accepts, or cannot be decoded by this release. It belongs to the
+/// cluster of `dir`, and the restore is not [in place](RestoreAs::in_place). The disk has failed.
 /// The directory must not be used then.
 pub async fn restore_backup<S: StateMachine>(
     file: &Path,
+    trust: &Trust,
     dir: &NodeDir,
     founder: RestoreAs,
 ) -> Result<Refounding, OfflineError> {
-    restore(
-        MachineType::of::<S>(),
-        (file, None),
-        dir,
-        founder,
-        RefoundingCause::Restored,
-    )
-    .await
+    restore(MachineType::of::<S>(), file, trust, dir, founder).await
 }
 
-pub(super) fn restore<'a>(
+fn restore<'a>(
     machine_type: MachineType,
-    (file, authorities): (&'a Path, Option<&'a Authorities>),
+    file: &'a Path,
+    trust: &'a Trust,
     dir: &'a NodeDir,
     founder: RestoreAs,
-    cause: RefoundingCause,
 ) -> BoxFuture<'a, Result<Refounding, OfflineError>> {
     async move {
+        let cause = match founder.in_place {
+            true => RefoundingCause::RestoredInPlace,
+            false => RefoundingCause::Restored,
+        };
         let OpenBackup {
             file: backup,
             report,
             state_len,
-        } = open(file, authorities)?;
-        if report.cluster == dir.cluster() && cause == RefoundingCause::Restored {
+        } = open(file, trust)?;
+        if report.cluster == dir.cluster() && !founder.in_place {
             return Err(OfflineError::SameCluster {
                 path: file.to_path_buf(),
                 cluster: report.cluster,
@@ -141,58 +138,12 @@ pub(super) fn restore<'a>(
     .boxed()
 }
 
-/// [`restore_backup`](crate::recovery::restore_backup) of a backup that a node of its cluster wrote: one of `authorities` has
-/// issued the certificate that the backup is signed with.
-///
-/// # Errors
-/// As [`restore_backup`](crate::recovery::restore_backup); [`OfflineError::BackupNotSigned`] and
-/// [`OfflineError::BackupNotAuthentic`].
-#[cfg(feature = "signed-backups")]
-pub async fn restore_backup_from<S: StateMachine>(
-    file: &Path,
-    authorities: &Authorities,
-    dir: &NodeDir,
-    founder: RestoreAs,
-) -> Result<Refounding, OfflineError> {
-    restore(
-        MachineType::of::<S>(),
-        (file, Some(authorities)),
-        dir,
-        founder,
-        RefoundingCause::Restored,
-    )
-    .await
-}
-
-/// Like [`restore_backup_from`], into a directory of the backup's own cluster. The caller must keep the old members from
-/// serving beside the new group, as `rivven-cluster` does with its foundings.
-///
-/// # Errors
-/// As [`restore_backup_from`].
-#[cfg(feature = "signed-backups")]
-pub async fn restore_in_place<S: StateMachine>(
-    file: &Path,
-    authorities: &Authorities,
-    dir: &NodeDir,
-    founder: RestoreAs,
-) -> Result<Refounding, OfflineError> {
-    let cause = RefoundingCause::RestoredInPlace;
-    restore(
-        MachineType::of::<S>(),
-        (file, Some(authorities)),
-        dir,
-        founder,
-        cause,
-    )
-    .await
-}
-
 /// Verifies a backup, and decodes its state. Blocks.
 ///
 /// # Errors
 /// The backup is damaged, or cannot be decoded by this release.
 pub fn read_backup<S: StateMachine>(file: &Path) -> Result<(BackupReport, S::Snapshot), OfflineError> {
-    let backup = open(file, None)?;
+    let backup = open(file, &Trust::AnySigner)?;
     let decode = || {
         let content = backup.file.content().take(backup.state_len.unwrap_or(u64::MAX));
         let (_, mut state) = attachments::split(content, None)?;

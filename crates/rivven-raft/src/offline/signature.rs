@@ -7,21 +7,32 @@ use rivven_raft_store::{SnapshotFile, Trailer};
 use rivven_transport_pki::identity::{MemberSignature, SignatureError, SignerAuthority};
 use rivven_types::internal::encoding;
 
-use super::{BackupSignature, OfflineError};
+use super::{BackupSignature, OfflineError, Trust};
 use crate::{backup::sign::SIGNATURE_PURPOSE, types::TypeConfig};
-
-pub(super) use rivven_transport_pki::identity::Authorities;
 
 /// Number of bytes that are read at once to check a signature.
 const HASHED_BYTES: usize = 256 << 10;
 
-/// Checks that the signature matches the content, and if there are `authorities`, who signed it.
+/// Checks that the signature matches the content, and that `trust` accepts its signer. `None` if the backup has
+/// no signature, and needs none.
 pub(super) fn check_signature(
     file: &SnapshotFile<TypeConfig>,
     path: &Path,
-    trailer: &Trailer,
-    authorities: Option<&Authorities>,
+    trailer: Option<&Trailer>,
+    trust: &Trust,
 ) -> Result<Option<BackupSignature>, OfflineError> {
+    let authorities = match trust {
+        Trust::Authorities(authorities) => Some(authorities),
+        Trust::AnySigner => None,
+    };
+    let trailer = match (trailer, authorities) {
+        (Some(trailer), _) => trailer,
+        (None, None) => return Ok(None),
+        (None, Some(_)) => {
+            let path = path.to_path_buf();
+            return Err(OfflineError::BackupNotSigned { path });
+        }
+    };
     let unreadable = |source| OfflineError::BackupUnreadable {
         path: path.to_path_buf(),
         source,

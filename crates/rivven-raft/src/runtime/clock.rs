@@ -27,6 +27,22 @@ impl NodeInstant {
     }
 }
 
+impl openraft_rt::Instant for NodeInstant {
+    fn now() -> Self {
+        Self::from_tokio(Instant::now())
+    }
+
+    fn checked_add(&self, later: Duration) -> Option<Self> {
+        let later = current_clock_speed().real_time(later);
+        self.to_tokio().checked_add(later).map(Self::from_tokio)
+    }
+
+    fn checked_sub(&self, earlier: Duration) -> Option<Self> {
+        let earlier = current_clock_speed().real_time(earlier);
+        self.to_tokio().checked_sub(earlier).map(Self::from_tokio)
+    }
+}
+
 impl Add<Duration> for NodeInstant {
     type Output = Self;
 

@@ -17,16 +17,9 @@ use tracing::{Dispatch, dispatcher};
 
 use super::log_filter;
 
-/// Time limit for the answer to a vote request. Longer than the delays between elections, because a vote counts
-/// until the next term starts.
-pub(crate) const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Returns the time limit to use when the core asks for one.
-pub(crate) type CoreTimeouts = Arc<dyn Fn(Duration) -> Duration + Send + Sync>;
-
 tokio::task_local! {
-    /// Node that the running task belongs to.
-    pub(crate) static NODE: NodeScope;
+    /// Node that the running task belongs to. openraft's runtime has no `self` that could hold it. It grants no rights.
+    static NODE: NodeScope;
 }
 
 /// Task group, random numbers and clock speed of a node. Clones refer to the same scope.
@@ -35,7 +28,6 @@ pub(crate) struct NodeScope {
     group: TaskGroup,
     random: Arc<Mutex<Pcg64>>,
     clock_speed: ClockSpeed,
-    timeouts: Option<CoreTimeouts>,
     subscribers: Arc<Subscribers>,
 }
 
@@ -59,7 +51,6 @@ impl NodeScope {
             group,
             random: Arc::new(Mutex::new(Pcg64::seed_from_u64(seed))),
             clock_speed: ClockSpeed::TRUE,
-            timeouts: None,
             subscribers: Arc::default(),
         }
     }
@@ -67,12 +58,6 @@ impl NodeScope {
     /// Sets the clock speed.
     pub(crate) const fn with_clock_speed(mut self, clock_speed: ClockSpeed) -> Self {
         self.clock_speed = clock_speed;
-        self
-    }
-
-    /// Sets the time limits of the core.
-    pub(crate) fn with_timeouts(mut self, timeouts: Option<CoreTimeouts>) -> Self {
-        self.timeouts = timeouts;
         self
     }
 
@@ -92,11 +77,6 @@ impl NodeScope {
         }
     }
 
-    /// Timeout to use instead of the core's `timeout`.
-    pub(crate) fn timeout_for(&self, timeout: Duration) -> Duration {
-        self.timeouts.as_ref().map_or(timeout, |replace| replace(timeout))
-    }
-
     pub(crate) const fn clock_speed(&self) -> ClockSpeed {
         self.clock_speed
     }
@@ -111,7 +91,6 @@ impl NodeScope {
             group: self.group.child(),
             random: Arc::clone(&self.random),
             clock_speed: self.clock_speed,
-            timeouts: self.timeouts.clone(),
             subscribers: Arc::clone(&self.subscribers),
         }
     }

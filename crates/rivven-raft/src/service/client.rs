@@ -52,10 +52,10 @@ pub(super) enum Via {
 pub(super) async fn propose_many(
     node: Arc<Inner>,
     caller: Caller,
-    rights: Rights,
     proposals: Vec<WireProposal>,
     via: Via,
 ) -> Result<Vec<ProposeResponse>, Rejection> {
+    let rights = &caller.rights;
     if proposals.len() > ProposeMany::MAX_PROPOSALS {
         return Err(malformed(format!(
             "{} proposals, the limit is {}",
@@ -75,12 +75,7 @@ pub(super) async fn propose_many(
         .iter()
         .map(|proposal| unchecked(&node, proposal))
         .collect();
-    if via == Via::Relay
-        && let Err(response) = relay::learn_level(&node, caller.deadline).boxed().await
-    {
-        return Ok(vec![response; proposals.len()]);
-    }
-    let load = match node.admit_proposals(&rights, &unchecked, caller.deadline).await {
+    let load = match node.admit_proposals(rights, &unchecked, caller.deadline).await {
         Ok(load) => load,
         Err(response) => return Ok(vec![response; proposals.len()]),
     };
@@ -93,7 +88,7 @@ pub(super) async fn propose_many(
     let (accepted, refused) = check_all(
         &node,
         caller.role,
-        &rights,
+        rights,
         proposals,
         unchecked,
         observer.as_ref(),
@@ -105,11 +100,11 @@ pub(super) async fn propose_many(
         }
         Via::Relay => relay::propose(&node, &accepted, caller.deadline).boxed().await,
     };
-    node.charge_replies(&rights, &responses);
+    node.charge_replies(rights, &responses);
     let mut room = ProposeMany::MAX_REPLY_BYTES;
     let mut responses = responses
         .into_iter()
-        .map(|response| fit(&node, &rights, &mut room, response));
+        .map(|response| fit(&node, rights, &mut room, response));
     // There is a response for each accepted proposal.
     let all = refused
         .into_iter()
@@ -257,15 +252,14 @@ fn check(
 pub(super) async fn query(
     node: Arc<Inner>,
     caller: Caller,
-    rights: Rights,
     query: WireQuery,
     via: Via,
 ) -> Result<WireQueryResponse, Rejection> {
     let Some(role) = caller.role else {
         return Ok(WireQueryResponse::Refused(not_allowed(None)));
     };
-    let sender = rights.sender();
-    let keys = rights.keys();
+    let sender = caller.rights.sender();
+    let keys = caller.rights.keys();
     let observer = Observer::of(node.driver.observer.get(), caller.role);
     if let Some(elsewhere) = send_elsewhere(&node, &query, via) {
         return Ok(elsewhere);
@@ -291,7 +285,7 @@ pub(super) async fn query(
     } else {
         left
     };
-    let restricted = sender.filter(|_| keys.is_some() && node.limits_clients());
+    let restricted = sender.filter(|_| keys.is_some());
     let read = node
         .read_erased(query.consistency, within, |machine| {
             let answer = machine.query(role, keys, &query.body)?;

@@ -46,8 +46,6 @@ pub(super) fn check_leader(
 }
 
 /// Reason for which a node stops if its `leader` lacks the entry `committed`.
-///
-/// Nodes before 0.1.5 search it for its second sentence, so keep that one.
 fn stop_reason(leader: NodeId, committed: LogId) -> String {
     format!(
         "node {leader}, the leader, lacks entry {} of term {}, which is committed: another node has lost acknowledged \

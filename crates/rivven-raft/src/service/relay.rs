@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use rivven_raft_client::submit::Proposal;
-use rivven_raft_client::{Consistency, ReadError, command::ClientCommand, wire::ProposeResponse};
+use rivven_raft_client::{Consistency, ReadError, wire::ProposeResponse};
 use rivven_transport_rpc::{Caller, Outcome, Rejection};
 use rivven_types::NodeId;
 use tokio::time::Instant;
@@ -27,15 +27,6 @@ pub(super) async fn check(node: Arc<Inner>, caller: Caller, (): ()) -> Result<No
     caught_up.map_err(|error| no_leader(error.to_string()))?;
     let leader = node.leader().ok().flatten();
     leader.ok_or_else(|| no_leader("the leader has just changed".into()))
-}
-
-/// Makes sure that this node names the client as the finalised feature level demands. A node that lags may know a lower
-/// level, at which quotas and the ownership of leases would not apply.
-pub(super) async fn learn_level(node: &Inner, deadline: Instant) -> Result<(), ProposeResponse> {
-    if node.shared.numbers().rivven_level >= ClientCommand::OWN_LEASES_LEVEL {
-        return Ok(());
-    }
-    catch_up(node, deadline).await.map_err(not_done)
 }
 
 /// Passes checked proposals to the leader, and returns the response to each.

@@ -30,9 +30,9 @@ const MAX_SILENCE: Duration = Duration::from_secs(2);
 pub(super) async fn poll(
     node: Arc<Inner>,
     caller: Caller,
-    rights: Rights,
     poll: WatchPoll,
 ) -> Result<WatchAnswer, Rejection> {
+    let rights = caller.rights.clone();
     if poll.wanted.len().max(poll.ended.len()) > WatchPoll::MAX_WATCHES {
         return Err(malformed(format!(
             "more than {} watches in one call",

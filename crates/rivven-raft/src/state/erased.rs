@@ -11,8 +11,7 @@ use std::{
 use bytes::Bytes;
 use rivven_kv::{KvStore, Refusal};
 use rivven_raft_client::{
-    ApplyCtx, ClientLimits, RIVVEN_FEATURE, RefoundingCause, StateMachine,
-    command::ClientCommand,
+    ApplyCtx, ClientLimits, RefoundingCause, StateMachine,
     machine::not_allowed,
     system::{Features, Needs, Reply},
 };
@@ -243,12 +242,9 @@ fn check<S: StateMachine>(
         return Err(not_allowed(role));
     }
     S::check(&command)?;
-    match keys {
-        Some(_) if S::is_checked_for_owner(&command) => {
-            Ok(Needs::Finalized(RIVVEN_FEATURE, ClientCommand::OWN_LEASES_LEVEL))
-        }
+    match keys.filter(|_| !S::is_checked_for_owner(&command)) {
         Some(keys) if !S::is_command_within(keys, &command) => Err(key_not_granted(keys)),
-        _ => Ok(Needs::of::<S>(&command)),
+        Some(_) | None => Ok(Needs::of::<S>(&command)),
     }
 }
 

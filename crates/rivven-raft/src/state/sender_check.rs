@@ -214,6 +214,7 @@ mod tests {
             role: Some(Role::Node),
             deadline: Instant::now(),
             trace: None,
+            rights: rivven_transport_rpc::identity::Rights::MEMBER,
         }
     }
 

@@ -5,14 +5,13 @@ use rivven_raft_client::{
     RIVVEN_FEATURE, RIVVEN_LEVEL,
     system::{Features, Levels},
 };
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 /// Size limit in bytes of feature names in a request. With more, the application's features are left out.
 const MAX_NAMES_BYTES: usize = 2 << 10;
 
-/// Feature levels of a node that asks to join. Appended to its request; the first release neither writes nor reads
-/// them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+/// Feature levels of a node that asks to join. Appended to its request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Joiner {
     levels: Levels,
     /// True if `levels` is complete, so that a missing feature is not supported. Otherwise the support for
@@ -59,15 +58,5 @@ impl Joiner {
             return Err(Refusal::new("release-too-old", message));
         }
         Ok(())
-    }
-}
-
-impl<'de> Deserialize<'de> for Joiner {
-    /// A request that ends early comes from a node of the first release.
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let said = <(Levels, bool)>::deserialize(deserializer);
-        let first_release = || (Levels::from([(RIVVEN_FEATURE.to_owned(), 1)]), false);
-        let (levels, whole) = said.unwrap_or_else(|_| first_release());
-        Ok(Self { levels, whole })
     }
 }

@@ -82,7 +82,7 @@ fn elections_and_heartbeats_have_a_class_of_their_own() {
     check::<AppendEntries>(0x0102, Class::Raft);
     check::<Heartbeat>(0x0103, Class::Control);
     check::<TransferLeader>(0x0107, Class::Control);
-    check::<ReadIndex>(0x0111, Class::Client);
+    check::<Ping>(0x0113, Class::Client);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs::File, io::Write as _, path::Path};
 use rivven_raft::{
     Backup, NodeId,
     keys::KvStore,
-    recovery::{OfflineError, RestoreAs, restore_backup},
+    recovery::{OfflineError, RestoreAs, Trust, restore_backup},
     storage::PartialDir,
 };
 use rivven_types::ClusterId;
@@ -27,12 +27,13 @@ pub(crate) fn founder() -> RestoreAs {
         addr: "node9:9093".parse().unwrap(),
         features: BTreeMap::new(),
         at_ms: 1_700_000_000_000,
+        in_place: false,
     }
 }
 
 /// Restores a backup to the new directory `target`, as node `node_id` of the cluster [`NEW`].
 pub(crate) async fn restore(file: &Path, target: &Path, node_id: NodeId) -> Result<(), OfflineError> {
     let partial = PartialDir::create(target, NEW, node_id, [9; 16])?;
-    restore_backup::<KvStore>(file, partial.dir(), founder()).await?;
+    restore_backup::<KvStore>(file, &Trust::AnySigner, partial.dir(), founder()).await?;
     Ok(partial.finish()?)
 }

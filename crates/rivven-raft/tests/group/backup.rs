@@ -17,11 +17,12 @@ use crate::common::{
 };
 use rivven_raft::{
     Consistency, Fabric, RaftConfig, RaftNode,
+    features::BASE_LEVEL,
     keys::{KeyRange, KvCommand, KvStore, KvWatchError, WatchFrom},
     membership::JoinAs,
     recovery::{
-        BackupReport, OfflineError, REFOUNDING_GAP, RefoundingCause, restore_backup, verify_backup,
-        verify_backup_from,
+        BackupOptions, BackupReport, OfflineError, REFOUNDING_GAP, RefoundingCause, Trust, restore_backup,
+        verify_backup,
     },
     storage::PartialDir,
 };
@@ -119,7 +120,7 @@ async fn a_backup_under_load_has_all_that_was_acknowledged_and_becomes_a_new_gro
         let crc32c = backup.checksum();
         let file = root.path().join(format!("{round}.backup"));
         save(backup, &file).await;
-        let report = verify_backup(&file).unwrap();
+        let report = verify_backup(&file, &Trust::AnySigner).unwrap();
         assert_eq!((report.bytes, report.crc32c), (bytes, crc32c));
         assert_eq!((report.last.index, report.last.term), (index, term));
         assert_eq!(report.cluster, CLUSTER);
@@ -155,14 +156,16 @@ async fn a_restored_group_keeps_its_state_and_gives_no_number_out_again() {
     let session = nodes[0].open_session(Duration::from_mins(10)).await.unwrap();
     let mut last = 0;
     for key in ["a", "b"] {
-        nodes[0].finalize_feature("rivven", 1).await.unwrap();
         put(&nodes[0], key, "1").await;
         last = read(&nodes[0], KvStore::revision).await;
     }
     let file = root.path().join("backup");
     save(nodes[2].backup(WAIT).await.unwrap(), &file).await;
-    assert_eq!(verify_backup(&file).unwrap().sessions, 1);
-    assert_eq!(verify_backup(&file).unwrap().levels["rivven"], 1);
+    assert_eq!(verify_backup(&file, &Trust::AnySigner).unwrap().sessions, 1);
+    assert_eq!(
+        verify_backup(&file, &Trust::AnySigner).unwrap().levels["rivven"],
+        BASE_LEVEL
+    );
 
     restore(&file, &root.path().join("new/9"), 9).await.unwrap();
     let other = Fabric::new();
@@ -240,7 +243,7 @@ async fn a_second_restore_of_a_backup_exceeds_the_numbers_of_the_first() {
         let mut founder = founder();
         founder.at_ms += minute * 60_000;
         let partial = PartialDir::create(new.join("9"), NEW, 9, [9; 16]).unwrap();
-        restore_backup::<KvStore>(&file, partial.dir(), founder)
+        restore_backup::<KvStore>(&file, &Trust::AnySigner, partial.dir(), founder)
             .await
             .unwrap();
         partial.finish().unwrap();
@@ -278,7 +281,7 @@ async fn restored_value(backup: rivven_raft::Backup, root: &Path) -> Option<Stri
     let file = root.join("backup");
     let new = TempDir::new_in(root).unwrap();
     save(backup, &file).await;
-    assert_eq!(verify_backup(&file).unwrap().cluster, CLUSTER);
+    assert_eq!(verify_backup(&file, &Trust::AnySigner).unwrap().cluster, CLUSTER);
     restore(&file, &new.path().join("9"), 9).await.unwrap();
     let node = start_restored(&Fabric::new(), new.path()).await;
     let value = get(&node, "k").await;
@@ -302,18 +305,34 @@ async fn a_survivor_without_a_quorum_names_the_stale_backup_and_gives_it() {
         "{refused}"
     );
     assert!(begun.elapsed() < Duration::from_secs(11));
-    let backup = nodes[0].backup_stale(WAIT).await.unwrap();
-    let second = nodes[0].backup_stale(WAIT).await.unwrap_err();
+    let backup = nodes[0]
+        .backup(BackupOptions::within(WAIT).stale())
+        .await
+        .unwrap();
+    let second = nodes[0]
+        .backup(BackupOptions::within(WAIT).stale())
+        .await
+        .unwrap_err();
     assert_eq!(second.code(), "backup-timeout", "the memory holds one copy");
     assert_eq!(restored_value(backup, root.path()).await.as_deref(), Some("v"));
-    nodes[0].backup_stale(WAIT).await.unwrap();
+    nodes[0]
+        .backup(BackupOptions::within(WAIT).stale())
+        .await
+        .unwrap();
 
     let empty = in_memory(&Fabric::new(), 4, 3)
         .joining(JoinAs::new())
         .start()
         .await
         .unwrap();
-    assert_eq!(empty.backup_stale(WAIT).await.unwrap_err().code(), "not-ready");
+    assert_eq!(
+        empty
+            .backup(BackupOptions::within(WAIT).stale())
+            .await
+            .unwrap_err()
+            .code(),
+        "not-ready"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -350,7 +369,7 @@ async fn a_damaged_backup_is_refused_and_leaves_nothing_behind() {
     let data = target.path().join("9");
     let check = async |bytes: &[u8], what: String| {
         fs::write(&damaged, bytes).unwrap();
-        let refused = verify_backup(&damaged).unwrap_err();
+        let refused = verify_backup(&damaged, &Trust::AnySigner).unwrap_err();
         assert_eq!(refused.code(), "backup-damaged", "{what}: {refused}");
         let refused = restore(&damaged, &data, 9).await.unwrap_err();
         assert_eq!(refused.code(), "backup-damaged", "{what}: {refused}");
@@ -374,7 +393,7 @@ async fn a_backup_is_not_restored_as_its_own_cluster_nor_into_a_full_directory_n
     let file = some_backup(root.path()).await;
     let target = root.path().join("own");
     let partial = PartialDir::create(&target, CLUSTER, 1, [9; 16]).unwrap();
-    let restored = restore_backup::<KvStore>(&file, partial.dir(), founder()).await;
+    let restored = restore_backup::<KvStore>(&file, &Trust::AnySigner, partial.dir(), founder()).await;
     assert_eq!(restored.unwrap_err().code(), "restore-same-cluster");
     drop(partial);
 
@@ -383,7 +402,7 @@ async fn a_backup_is_not_restored_as_its_own_cluster_nor_into_a_full_directory_n
 
     // A backup of another application.
     let partial = PartialDir::create(&target, NEW, 1, [9; 16]).unwrap();
-    let restored = restore_backup::<Other>(&file, partial.dir(), founder()).await;
+    let restored = restore_backup::<Other>(&file, &Trust::AnySigner, partial.dir(), founder()).await;
     assert_eq!(restored.unwrap_err().code(), "backup-not-understood");
     drop(partial);
     assert!(!target.exists() && !root.path().join("own.partial").exists());
@@ -405,7 +424,7 @@ async fn a_signed_backup_proves_who_wrote_it_and_that_nothing_was_changed() {
     let file = root.path().join("signed");
     let unsigned = root.path().join("unsigned");
     save(nodes[0].backup(WAIT).await.unwrap(), &unsigned).await;
-    let cluster = verify_backup(&unsigned).unwrap().cluster;
+    let cluster = verify_backup(&unsigned, &Trust::AnySigner).unwrap().cluster;
     let certified = |name: &str| {
         let authority = CertificateAuthority::generate(cluster).unwrap();
         let issued = authority.issue(1).unwrap();
@@ -413,7 +432,7 @@ async fn a_signed_backup_proves_who_wrote_it_and_that_nothing_was_changed() {
         let ca = root.path().join(name);
         fs::write(&ca, authority.cert_pem()).unwrap();
         let authorities = Authorities::read(&ca, &Provider::default()).unwrap();
-        (identity.unwrap(), authorities)
+        (identity.unwrap(), Trust::Authorities(authorities))
     };
     let (signer, ours) = certified("ca.pem");
     put(&nodes[0], "a", "true").await;
@@ -422,12 +441,12 @@ async fn a_signed_backup_proves_who_wrote_it_and_that_nothing_was_changed() {
     let bytes = backup.total_bytes();
     let crc32c = backup.checksum();
     save(backup, &file).await;
-    let report = verify_backup(&file).unwrap();
+    let report = verify_backup(&file, &Trust::AnySigner).unwrap();
     assert_eq!((report.bytes, report.crc32c), (bytes, crc32c));
     let signature_of = |report: BackupReport| report.signature.unwrap();
     let found = signature_of(report);
     assert_eq!(found.signer, format!("rivven://{cluster}/node/1"));
-    assert!(!found.is_trusted && signature_of(verify_backup_from(&file, &ours).unwrap()).is_trusted);
+    assert!(!found.is_trusted && signature_of(verify_backup(&file, &ours).unwrap()).is_trusted);
 
     // The same signature under another state.
     put(&nodes[0], "a", "forged").await;
@@ -438,11 +457,14 @@ async fn a_signed_backup_proves_who_wrote_it_and_that_nothing_was_changed() {
     let altered = root.path().join("altered");
     fs::write(&altered, [state, &forged].concat()).unwrap();
     let code = |result: Result<BackupReport, OfflineError>| result.unwrap_err().code().to_owned();
-    assert_eq!(code(verify_backup(&altered)), "backup-not-authentic");
-    assert_eq!(code(verify_backup_from(&altered, &ours)), "backup-not-authentic");
-    assert_eq!(code(verify_backup_from(&unsigned, &ours)), "backup-not-signed");
+    assert_eq!(
+        code(verify_backup(&altered, &Trust::AnySigner)),
+        "backup-not-authentic"
+    );
+    assert_eq!(code(verify_backup(&altered, &ours)), "backup-not-authentic");
+    assert_eq!(code(verify_backup(&unsigned, &ours)), "backup-not-signed");
     let (_, theirs) = certified("other.pem");
-    assert_eq!(code(verify_backup_from(&file, &theirs)), "backup-not-authentic");
+    assert_eq!(code(verify_backup(&file, &theirs)), "backup-not-authentic");
 
     restore(&file, &root.path().join("9"), 9).await.unwrap();
     let node = start_restored(&Fabric::new(), root.path()).await;

@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rivven_raft::{
     ApplyCtx, Fabric, RaftNode, StateMachine,
-    internal::ClusterHooks as _,
     keys::{KvCommand, KvStore},
 };
 

@@ -6,8 +6,8 @@ use std::{
 };
 
 use rivven_raft::Fabric;
-use tracing::Dispatch;
-use tracing_subscriber::fmt;
+use tracing::{Dispatch, Level};
+use tracing_subscriber::{filter::Targets, fmt, layer::SubscriberExt as _};
 
 use crate::common::*;
 
@@ -52,7 +52,8 @@ async fn a_plain_subscriber_shows_no_steps_of_the_library() {
 async fn a_subscriber_that_selects_the_library_shows_its_steps() {
     let selects = |lines: Lines| {
         let builder = fmt().with_ansi(false).with_writer(move || lines.clone());
-        builder.with_env_filter("openraft=debug").finish().into()
+        let targets = Targets::new().with_target("openraft", Level::DEBUG);
+        builder.with_max_level(Level::DEBUG).finish().with(targets).into()
     };
     let log = log_with(selects).await;
     let steps = log

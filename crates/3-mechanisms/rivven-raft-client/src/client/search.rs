@@ -7,9 +7,7 @@ use std::{
 };
 
 use crate::wire::{CheckRelay, Members, Stay};
-use rivven_transport_rpc::{
-    CallCtx, CallError, PeerStatus, TaskGroup, Transport, internal::TransportParts as _,
-};
+use rivven_transport_rpc::{CallCtx, CallError, PeerStatus, TaskGroup, Transport};
 use rivven_types::{NodeId, PeerAddr, internal::lock};
 use tokio::{
     sync::watch,
@@ -516,7 +514,7 @@ impl Search {
 
     async fn ask_to_stay(&self, node: NodeId, time: Duration) {
         let time_ms = u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
-        // Nodes before release 0.1.5 do not know the method, and stop at once.
+        // A node that does not get the request stops without waiting for this client.
         let _ = self
             .transport
             .call::<Stay>(node, &time_ms, CallCtx::timeout(ASK_TIMEOUT))

@@ -284,7 +284,6 @@ impl Watches {
         node: NodeId,
         answer: Result<WatchAnswer, CallError>,
     ) -> Result<WatchResults, End> {
-        let is_unknown = matches!(&answer, Err(error) if error.code() == "unknown-method");
         match answer {
             Ok(WatchAnswer::Results(results)) => {
                 if !results.results.is_empty() {
@@ -298,11 +297,11 @@ impl Watches {
                 search.failed(node, cause.clone());
                 Err(End::Failed(cause))
             }
-            Err(error) if !is_unknown => {
+            Err(error) => {
                 search.call_failed(node, &error);
                 Err(failure(error))
             }
-            Ok(WatchAnswer::Unsupported) | Err(_) => {
+            Ok(WatchAnswer::Unsupported) => {
                 *lock(&self.unsupported_until) = Some(Instant::now() + UNSUPPORTED_FOR);
                 Err(End::Final(Reply::Unsupported))
             }

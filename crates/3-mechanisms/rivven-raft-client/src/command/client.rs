@@ -1,7 +1,5 @@
 //! Commands of clients, with the name of the client to which the state charges what they add.
 
-use std::sync::Arc;
-
 use bytes::{BufMut, Bytes, BytesMut};
 use rivven_transport_rpc::identity::Principal;
 
@@ -9,15 +7,6 @@ use super::{NAMESPACE_APPLICATION, NAMESPACE_SESSION, NAMESPACE_SYSTEM};
 
 /// Bit of the namespace that marks a client which may use certain keys only.
 const RESTRICTED: u16 = 1 << 15;
-
-/// Client that a member acts for.
-#[derive(Clone, Debug)]
-pub struct Sender {
-    /// Name and permissions of the client.
-    pub principal: Arc<Principal>,
-    /// Finalised level of the feature `rivven`.
-    pub level: u32,
-}
 
 /// Client that a committed command names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,9 +32,6 @@ pub struct ClientCommand {
 }
 
 impl ClientCommand {
-    /// Level of the feature `rivven` from which on commands contain the name of their client.
-    pub const LEVEL: u32 = 4;
-
     /// Level of the feature `rivven` from which on leases and sessions belong to the client that has opened them.
     pub const OWN_LEASES_LEVEL: u32 = 5;
 
@@ -82,10 +68,9 @@ impl ClientCommand {
 }
 
 /// Encodes a command with its client. Names beyond 255 bytes are cut off, which no certificate or token has.
-pub fn encode(sender: &Sender, namespace: u16, command: &[u8]) -> Bytes {
-    let name = &sender.principal.name;
-    let keys = sender.principal.access.keys();
-    let is_restricted = sender.level >= ClientCommand::OWN_LEASES_LEVEL && keys.is_some();
+pub fn encode(sender: &Principal, namespace: u16, command: &[u8]) -> Bytes {
+    let name = &sender.name;
+    let is_restricted = sender.access.keys().is_some();
     let namespace = namespace | if is_restricted { RESTRICTED } else { 0 };
     let longest = name.len().min(u8::MAX.into());
     let name = (0..=longest).rev().find_map(|end| name.get(..end));
@@ -112,10 +97,9 @@ mod tests {
         }];
         let restricted = Access::new(AccessRole::Client, grants).unwrap();
         let long = "ä".repeat(200);
-        for (name, access, level, is_restricted) in [
-            ("client/billing", Access::ADMIN, 5, false),
-            (&long, restricted.clone(), 5, true),
-            ("client/orders", restricted, 4, false),
+        for (name, access, is_restricted) in [
+            ("client/billing", Access::ADMIN, false),
+            (&long, restricted, true),
         ] {
             let name = name.to_owned();
             let principal = Principal {
@@ -123,8 +107,7 @@ mod tests {
                 address: None,
                 access,
             };
-            let principal = Arc::new(principal);
-            let body = encode(&Sender { principal, level }, NAMESPACE_SESSION, b"put");
+            let body = encode(&principal, NAMESPACE_SESSION, b"put");
             let found = ClientCommand::decode(&body).unwrap();
             let client = found.client();
             assert!(name.starts_with(client.name) && client.name.len() >= name.len().min(254));

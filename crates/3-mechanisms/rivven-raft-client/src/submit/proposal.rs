@@ -4,13 +4,16 @@ use std::{fmt, time::Duration};
 
 use crate::{
     MAX_COMMAND_BYTES, ProposeError, SessionId, StateMachine,
-    command::{self, ClientCommand, Namespace, Sender},
+    command::{self, ClientCommand, Namespace},
     limits::ProposalLimits,
     system::{Needs, Reply, SessionTag, SystemCommand, SystemResponse},
 };
 use bytes::Bytes;
 use rivven_kv::Refusal;
-use rivven_transport_rpc::decode::{self, DecodeError};
+use rivven_transport_rpc::{
+    decode::{self, DecodeError},
+    identity::Principal,
+};
 use rivven_types::internal::encoding;
 use serde::de::DeserializeOwned;
 
@@ -167,11 +170,8 @@ impl Proposal {
     }
 
     /// Adds the client that proposes the command.
-    pub fn of_client(self, client: &Sender) -> Self {
-        if self.finalizes()
-            || self.namespace == Namespace::Client.number()
-            || client.principal.name.is_empty()
-        {
+    pub fn of_client(self, client: &Principal) -> Self {
+        if self.finalizes() || self.namespace == Namespace::Client.number() || client.name.is_empty() {
             return self;
         }
         Self {

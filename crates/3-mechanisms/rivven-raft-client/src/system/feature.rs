@@ -11,6 +11,10 @@ pub const RIVVEN_FEATURE: &str = "rivven";
 /// Highest level of [`RIVVEN_FEATURE`] that this release supports.
 pub const RIVVEN_LEVEL: u32 = 10;
 
+/// Level of [`RIVVEN_FEATURE`] that every member supports, because the transport refuses the releases that do not.
+/// A group that is below it finalises it by itself.
+pub const BASE_LEVEL: u32 = 9;
+
 /// Maximum number of features with a finalised level.
 pub const MAX_FEATURES: usize = 64;
 

@@ -67,20 +67,14 @@ impl Peer {
         request: &WireAppend,
         deadline: Instant,
     ) -> Result<WireAppendResponse, CallError> {
-        let leases = self.vote_lease.as_ref();
-        if let Some(leases) = leases.filter(|leases| leases.may_grant(self.to)) {
-            let sent = Instant::now();
-            match self.exchange::<LeaseHeartbeat>(request, deadline).await {
-                Ok((response, lease_ms)) => {
-                    let lease = Duration::from_millis(lease_ms.into());
-                    leases.record_grant(self.to, request.vote, sent, lease);
-                    return Ok(response);
-                }
-                Err(error) if error.code() == "unknown-method" => leases.record_unknown(self.to),
-                Err(error) => return Err(error),
-            }
-        }
-        self.exchange::<Heartbeat>(request, deadline).await
+        let Some(leases) = &self.vote_lease else {
+            return self.exchange::<Heartbeat>(request, deadline).await;
+        };
+        let sent = Instant::now();
+        let (response, lease_ms) = self.exchange::<LeaseHeartbeat>(request, deadline).await?;
+        let lease = Duration::from_millis(lease_ms.into());
+        leases.record_grant(self.to, request.vote, sent, lease);
+        Ok(response)
     }
 }
 

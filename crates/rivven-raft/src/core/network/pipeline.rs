@@ -5,12 +5,12 @@
 //! predecessor causes a conflict and is sent again. The size of a request follows the link. Only the oldest request has
 //! a deadline, which starts with the previous answer, so a pipeline that makes progress never times out.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, pin::Pin, time::Duration};
 
 use futures_util::{
     FutureExt, Stream, StreamExt,
     future::BoxFuture,
-    stream::{self, Fuse, FuturesOrdered},
+    stream::{self, Fuse, FuturesOrdered, Peekable},
 };
 use openraft::{
     OptionalSend,
@@ -26,10 +26,7 @@ use super::{
     link::{APPEND_TIMEOUT, Follower, SMALL_APPEND_BYTES, append_bytes, append_timeout},
     overlap::trim,
 };
-use crate::{
-    core::version::{SendTimes, ends_at_first_answer},
-    types::TypeConfig,
-};
+use crate::types::TypeConfig;
 
 /// Maximum number of requests in flight to one follower. Each contains everything appended since the previous one, so a
 /// few are enough even if the follower's disk is slow.
@@ -75,6 +72,12 @@ where
     .boxed()
 }
 
+/// Returns whether the core ends this stream of requests at its first answer, and ignores all later ones. It does so
+/// with a *probe*, a single request that looks for the end of the follower's log.
+fn ends_at_first_answer(further_requests: &mut Peekable<impl Stream + Unpin>) -> bool {
+    matches!(Pin::new(further_requests).peek().now_or_never(), Some(None))
+}
+
 fn unanswered() -> Appended {
     Err(
         NetworkError::from_string("the follower did not answer in the time that its link and disk need")
@@ -96,7 +99,6 @@ struct AppendPipeline<'s, R, F, L> {
     sizes: VecDeque<usize>,
     /// Time since which the oldest request in flight is the next to be answered, and its time limit.
     awaited: (Instant, Duration),
-    send_times: SendTimes,
     /// True once the first request has arrived.
     begun: bool,
     /// True once an earlier answer has confirmed the entries before the next one.
@@ -121,7 +123,6 @@ where
             in_flight: FuturesOrdered::new(),
             sizes: VecDeque::new(),
             awaited: (Instant::now(), APPEND_TIMEOUT),
-            send_times: SendTimes::default(),
             begun: false,
             matched: false,
             failed: false,
@@ -141,7 +142,6 @@ where
             self.send_ready();
             let room = self.in_flight.len() < DEPTH;
             let due = self.held.as_ref().map(|(_, until)| *until);
-            let is_unanswered = self.is_unanswered();
             let takes_request = room && !self.requests.is_done();
             tokio::select! {
                 biased;
@@ -155,7 +155,7 @@ where
                     self.awaited = (Instant::now(), APPEND_TIMEOUT);
                     return Some(answer);
                 }
-                request = self.send_times.next_request(&mut self.requests, is_unanswered), if takes_request => {
+                request = self.requests.next(), if takes_request => {
                     if let Some(request) = request {
                         self.enqueue(request);
                     }
@@ -211,10 +211,6 @@ where
             }
             answer => answer,
         }
-    }
-
-    fn is_unanswered(&self) -> bool {
-        self.held.is_some() || !self.ready.is_empty() || !self.in_flight.is_empty()
     }
 
     /// Queues a request. Commit notices are held, except for the first request, which finds out where the logs

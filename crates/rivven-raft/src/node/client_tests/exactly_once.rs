@@ -13,7 +13,7 @@ const WITHIN: Duration = Duration::from_secs(10);
 
 /// Starts a group at `level`, and a client that knows its leader.
 async fn group_at(network: &MemoryNetwork, level: u32) -> (Vec<Node>, Client<KvStore>) {
-    let nodes = group(network).await;
+    let nodes = group_supporting(network, level).await;
     nodes[0].finalize_feature(RIVVEN_FEATURE, level).await.unwrap();
     sleep(Duration::from_millis(100)).await;
     let client = client(network, Role::Client);

@@ -288,9 +288,9 @@ async fn a_lost_quorum_is_not_blamed_on_a_quota() {
     });
     let value = Bytes::from(vec![0; 1 << 20]);
     for node in &nodes {
+        let node = node.on_behalf_of(Rights::of(Arc::clone(&billing)));
         let put = || KvCommand::put("k", value.clone());
-        let writes = (0..8)
-            .map(|_| Arc::clone(&billing).scope(node.propose_with(put(), ProposeOptions::within(secs(2)))));
+        let writes = (0..8).map(|_| node.propose_with(put(), ProposeOptions::within(secs(2))));
         for error in join_all(writes).await.into_iter().map(Result::unwrap_err) {
             assert_eq!(error.code(), "no-leader", "{error}");
             assert!(error.to_string().contains("has no quorum"), "{error}");

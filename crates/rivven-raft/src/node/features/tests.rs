@@ -2,11 +2,11 @@
 
 use std::{assert_matches, collections::BTreeMap, time::Duration};
 
-use rivven_raft_client::{Client, session::Submitter};
 use rivven_raft_client::{
-    Consistency, MemberError, ProposeError, RIVVEN_LEVEL, RaftConfig,
+    BASE_LEVEL, Consistency, MemberError, ProposeError, RIVVEN_LEVEL, RaftConfig,
     command::{LogCommand, NAMESPACE_SYSTEM},
 };
+use rivven_raft_client::{Client, session::Submitter};
 use rivven_transport_rpc::{LocalIdentity, Router, identity::Role};
 
 use super::*;
@@ -25,6 +25,10 @@ fn levels(levels: &[(&str, u32)]) -> Levels {
         .iter()
         .map(|(name, level)| ((*name).to_owned(), *level))
         .collect()
+}
+
+fn base_levels() -> Levels {
+    levels(&[("rivven", BASE_LEVEL)])
 }
 
 #[test]
@@ -106,8 +110,9 @@ async fn an_operator_cannot_finalise_what_a_member_does_not_support() {
     }
     operator.propose(KvCommand::put("k", "v")).await.unwrap();
     for node in &nodes {
+        node.read_barrier(WAIT).await.unwrap();
         assert_eq!(node.status().stopped, None);
-        assert!(node.finalized_features().await.is_empty());
+        assert_eq!(node.finalized_features().await, base_levels());
     }
 
     // A member that does not answer may not support the level.
@@ -129,7 +134,7 @@ async fn entries_after_an_unsupported_feature_level_are_applied() {
     let (nodes, leader) = group(&fabric).await;
     let command = LogCommand {
         namespace: NAMESPACE_SYSTEM,
-        body: b"\x04\x06rivven\x02"[..].into(),
+        body: b"\x04\x06rivven\x7f"[..].into(),
     };
     leader.propose(KvCommand::put("before", "v")).await.unwrap();
     let raft = leader.inner().raft().unwrap();
@@ -139,7 +144,7 @@ async fn entries_after_an_unsupported_feature_level_are_applied() {
     for node in &nodes {
         let read = node.read(Consistency::Linearizable, |kv| kv.get("k").is_some());
         assert!(read.await.unwrap().value);
-        assert!(node.finalized_features().await.is_empty());
+        assert_eq!(node.finalized_features().await, base_levels());
     }
 }
 
@@ -167,4 +172,57 @@ async fn a_node_that_lacks_a_finalised_level_is_not_let_in() {
     }
     let joins = builder(&fabric, 4).joining(JoinAs::new()).feature("adds", 2);
     joins.start().await.unwrap().wait_joined(WAIT).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_finalises_the_base_level_without_a_write_and_while_a_member_is_down() {
+    let fabric = Fabric::new();
+    let first = builder(&fabric, 1).start().await.unwrap();
+    let second = builder(&fabric, 2).start().await.unwrap();
+    tokio::time::sleep(WAIT).await;
+    for node in [first, second] {
+        assert_eq!(node.finalized_features().await, base_levels());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_proposals_follow_one_entry_with_the_base_level() {
+    let fabric = Fabric::new();
+    let mut nodes = Vec::new();
+    for node_id in 1..=3 {
+        nodes.push(builder(&fabric, node_id).start().await.unwrap());
+    }
+    let puts = nodes.iter().map(|node| node.propose(KvCommand::put("k", "v")));
+    for put in join_all(puts).await {
+        put.unwrap();
+    }
+    tokio::time::sleep(WAIT).await;
+    let status = nodes[0].status();
+    assert_eq!(nodes[0].finalized_features().await, base_levels());
+    // Entry 0 names the founders. Then come the blank entry of the leader, the level, and the three commands.
+    assert_eq!(status.applied_index, Some(5));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upgraded_group_reaches_the_base_level_and_no_higher_one() {
+    let root = tempfile::TempDir::new().unwrap();
+    let start = async |level| {
+        let config = RaftConfig {
+            node_id: 1,
+            peers: Vec::new(),
+            election_timeout_ms: 150..300,
+            heartbeat_interval_ms: 50,
+        };
+        let cluster = rivven_types::ClusterId::from_bytes([1; 16]);
+        let dir = crate::NodeDir::open(root.path().join("1"), cluster, 1, [1; 16]).unwrap();
+        let builder = RaftNode::builder(config).fabric(&Fabric::new()).data_dir(dir);
+        let builder = builder.state_machine(KvStore::new());
+        builder.feature("rivven", level).start().await.unwrap()
+    };
+    let old = start(3).await;
+    assert_eq!(old.finalize_feature("rivven", 3).await.unwrap(), 3);
+    old.shutdown().await;
+    let upgraded = start(RIVVEN_LEVEL).await;
+    upgraded.propose(KvCommand::put("k", "v")).await.unwrap();
+    assert_eq!(upgraded.finalized_features().await, base_levels());
 }

@@ -22,7 +22,7 @@ use rivven_raft_client::{
         },
     },
 };
-use rivven_transport_rpc::{CallCtx, Transport, internal::TransportParts as _};
+use rivven_transport_rpc::{CallCtx, Transport};
 use rivven_types::{
     NodeId,
     internal::{Backoff, encoding, lock},

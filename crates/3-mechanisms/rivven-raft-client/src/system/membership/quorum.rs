@@ -38,13 +38,6 @@ impl QuorumState {
         self.live.checked_sub(self.needed)
     }
 
-    /// Former name of [`Self::tolerated_failures`].
-    #[deprecated(note = "renamed to `tolerated_failures`")]
-    #[must_use]
-    pub const fn spare(&self) -> Option<usize> {
-        self.tolerated_failures()
-    }
-
     /// Refuses a change from `self` to `after` that loses the quorum, or the tolerance of one more failure.
     pub(crate) fn check(&self, after: &Self) -> Result<(), Loss> {
         match (self.tolerated_failures(), after.tolerated_failures()) {

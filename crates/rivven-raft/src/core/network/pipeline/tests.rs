@@ -141,10 +141,8 @@ async fn word_of_a_commit_waits_for_entries_but_not_for_long() {
     assert_eq!(trace.sent, [(1, 0), (3, 6), (5, 10), (6, 21)]);
 }
 
-/// The alpha of openraft takes the answer to a request as one to every notice with the same index, and then counts the follower as
-/// alive when the notice was recorded. So that must not be later than when the request was sent.
 #[tokio::test(start_paused = true)]
-async fn a_notice_is_recorded_no_later_than_the_request_whose_answer_counts_for_it() {
+async fn notices_are_taken_at_once_and_answers_are_returned_as_they_arrive() {
     let trace = run(vec![
         (0, request(1, 1, 1), At(20)),
         (5, request(2, 0, 2), At(40)),
@@ -155,10 +153,7 @@ async fn a_notice_is_recorded_no_later_than_the_request_whose_answer_counts_for_
         (70, request(4, 0, 7), At(72)),
     ])
     .await;
-    let recorded = match cfg!(openraft_alpha) {
-        true => [(1, 0), (2, 0), (3, 0), (4, 0), (5, 0), (6, 31), (7, 70)],
-        false => [(1, 0), (2, 5), (3, 9), (4, 30), (5, 31), (6, 35), (7, 70)],
-    };
+    let recorded = [(1, 0), (2, 5), (3, 9), (4, 30), (5, 31), (6, 35), (7, 70)];
     assert_eq!(trace.recorded, recorded, "{trace:?}");
     // Answers are returned as they arrive.
     let results = [20, 40, 40, 50, 60, 72].map(|at| (at, "success"));
