@@ -19,7 +19,7 @@ pub(crate) use self::items::{
     UpdateMeta, WireAddr,
 };
 
-/// Version of the payload format. Version 0 is unstable: it changes without notice.
+/// Version of the payload format.
 const VERSION: u8 = 0;
 
 /// Upper limit for received datagrams in bytes, including the envelope.

@@ -291,13 +291,6 @@ impl NodeIdentity {
             .any(|known| known == *authority)
     }
 
-    /// Earlier name of [`Self::trusts`].
-    #[deprecated(note = "renamed to `trusts`")]
-    #[must_use]
-    pub fn believes(&self, authority: &[u8; 32]) -> bool {
-        self.trusts(authority)
-    }
-
     /// Certificates of the trusted authorities as PEM, the content of `ca.pem`.
     #[must_use]
     pub fn authorities_pem(&self) -> &str {

@@ -52,7 +52,6 @@ impl Class {
 /// Bodies are encoded as [postcard](https://docs.rs/postcard). Ids below `0x8000` are reserved for this
 /// project: `0x00xx` transport, `0x01xx` Raft, `0x02xx` cluster, `0x03xx` gossip, `0x04xx` administration,
 /// `0x05xx` `rivven-log`, `0x06xx` `rivven-group`, `0x07xx` and from `0x1000` on `rivven-state`.
-#[expect(deprecated, reason = "the earlier name of a constant still counts")]
 pub trait Method: Send + Sync + 'static {
     /// Id on the wire; never reused for another method.
     const ID: u16;
@@ -71,10 +70,7 @@ pub trait Method: Send + Sync + 'static {
     const AFTER_EXPIRY: bool = false;
     /// Whether callers without a certificate may call the method. Only for joining: such a caller has node id
     /// 0 and is not authenticated.
-    const WITHOUT_CERTIFICATE: bool = Self::STRANGERS;
-    /// Earlier name of [`Self::WITHOUT_CERTIFICATE`].
-    #[deprecated(note = "renamed to `WITHOUT_CERTIFICATE`")]
-    const STRANGERS: bool = false;
+    const WITHOUT_CERTIFICATE: bool = false;
     /// Whether callers have a fallback for nodes of a release without the method. `call_leader` then fails with
     /// `unknown-method` at once. By default it takes such a node for one that is starting, and repeats the call.
     const HAS_FALLBACK: bool = false;

@@ -542,7 +542,7 @@ impl Transport {
     /// Handles for a further instance of a service on the same connections, with the same checks of peers. They add
     /// `id_offset` to the ids of its methods and transfers, and serve these to nodes only.
     #[doc(hidden)]
-    pub fn shifted(&self, router: &Router, id_offset: u16) -> (Transport, Router) {
+    pub fn shifted(&self, router: &Router, id_offset: u16) -> (Self, Router) {
         let transport = Self {
             claims: Claims::default(),
             id_offset,

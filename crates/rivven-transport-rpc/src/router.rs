@@ -306,6 +306,16 @@ impl Router {
         }
     }
 
+    /// Router with the checks, phases and metrics of this one, and with handlers of its own that no network reaches.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_own_handlers(&self) -> Self {
+        Self {
+            table: Arc::default(),
+            ..self.clone()
+        }
+    }
+
     /// Memory budget and quotas that guard the calls of clients.
     #[must_use]
     pub const fn admission(&self) -> &Admission {

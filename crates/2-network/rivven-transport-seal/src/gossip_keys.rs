@@ -23,11 +23,3 @@ pub use key_ring_store::{AdoptError, CallerMembership, KeyRingStore};
 pub use plan::{Answer, KeyDemand, KeyMember, KeyStep, RotationPolicy, plan};
 pub use rotation::{KeyRotation, RotationInput};
 pub use store::KeyFileError;
-
-/// Earlier name of [`CallerMembership`].
-#[deprecated(note = "renamed to `CallerMembership`")]
-pub type Standing = CallerMembership;
-
-/// Earlier name of [`KeyRingStore`].
-#[deprecated(note = "renamed to `KeyRingStore`")]
-pub type KeyKeeper = KeyRingStore;

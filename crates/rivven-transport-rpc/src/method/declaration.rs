@@ -23,8 +23,8 @@ struct Grant<Request, Response> {
 
 /// Function that builds the answer for a caller that lacks the permission.
 ///
-/// The function may return a normal response instead of a `Rejection`. For some methods, clients of earlier releases
-/// expect to find the refusal inside the response.
+/// The function may return a normal response instead of a `Rejection`. Some methods have their refusals inside
+/// the response.
 type Refuse<Request, Response> = fn(&Request, &Principal) -> Result<Response, Rejection>;
 
 impl<Request, Response> Declaration<Request, Response> {

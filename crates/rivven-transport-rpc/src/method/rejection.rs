@@ -82,11 +82,11 @@ enum Origin {
     Library,
     /// The handler of a program, with a code of its own.
     Handler,
-    /// A peer of release 0.1.5 or earlier, which sends no origin.
+    /// A peer of release 0.1.5, which sends no origin.
     Unstated,
 }
 
-/// Origin on the wire, after the code and the message. Releases up to 0.1.5 ignore it.
+/// Origin on the wire, after the code and the message. Release 0.1.5 ignores it.
 #[derive(Serialize, Deserialize)]
 enum WireOrigin<'a> {
     Library,

@@ -24,7 +24,7 @@ use tracing::{debug, warn};
 use super::{
     carrier::{Connection, RecvStream, SendStream},
     frame::{Decoder, FrameError, Head, Kind, Part},
-    hello::{LEADER_CALLS, NAMED_CALLS},
+    hello::LEADER_CALLS,
     pending::{Answer, Entered, Pending},
     read::StreamError,
     write::{Outbox, Outgoing},
@@ -131,7 +131,7 @@ impl CallStream {
         let remaining = ctx.remaining().as_millis();
         let kind = Kind::Request {
             deadline_ms: u32::try_from(remaining).unwrap_or(u32::MAX).max(1),
-            name_hash: method.name_hash().filter(|_| self.version >= NAMED_CALLS),
+            name_hash: method.name_hash(),
             partition: method.partition.filter(|_| self.version >= LEADER_CALLS),
             trace: ctx.trace,
         };

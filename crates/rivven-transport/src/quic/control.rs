@@ -276,7 +276,7 @@ async fn drops_full_packets(connection: &Connection) {
 
 fn close_for_dropped_packets(connection: &Connection, peer: NodeId) {
     warn!(peer, "closing connection: {DROPS_FULL_PACKETS}");
-    // A new code would not do, because earlier releases take an unknown code for a refusal.
+    // A new code would not do, because release 0.1.5 takes an unknown code for a refusal.
     connection.close(
         VarInt::from_u32(crate::close::DONE),
         DROPS_FULL_PACKETS.as_bytes(),

@@ -25,7 +25,7 @@ const MAX_QUEUE: Duration = Duration::from_secs(16);
 const MAX_FAREWELL: Duration = Duration::from_millis(800);
 
 /// Flag in the 64-bit value of a pong. If it is set, the pong announces the node's queueing delay instead of answering
-/// a ping. The other bits then hold the delay in milliseconds. Earlier releases ignore such a pong.
+/// a ping. The other bits then hold the delay in milliseconds.
 const NOTICE: u64 = 1 << 63;
 
 /// Number of the inbound connections of a node, rounded up to a power of two so that it rarely changes.

@@ -33,7 +33,7 @@ const TRACE_LEN: usize = 16 + 8 + 1;
 /// Flag of a request: its header ends with a trace context.
 const TRACED: u8 = 0x01;
 
-/// Flag of a request, from protocol version 2 on: the hash of the method's name follows the remaining time.
+/// Flag of a request: the hash of the method's name follows the remaining time.
 const NAMED: u8 = 0x02;
 
 /// Flag of a request, from protocol version 3 on: a partition precedes the trace context.

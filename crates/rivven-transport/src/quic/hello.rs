@@ -23,17 +23,13 @@ use crate::{
 /// First bytes of a hello.
 const MAGIC: &[u8; 4] = b"RVVN";
 
-/// Oldest and newest protocol version of this release. Each release also supports the version before its own, except
-/// for version 0, which was unstable.
-pub(super) const VERSIONS: Versions = (1, 3);
-
-/// First protocol version in which a request may carry the hash of its method's name.
-pub(super) const NAMED_CALLS: u16 = 2;
+/// Oldest and newest protocol version of this release. Each release also supports the version before its own.
+pub(super) const VERSIONS: Versions = (2, 3);
 
 /// First protocol version in which a request may name a partition.
 pub(super) const LEADER_CALLS: u16 = 3;
 
-/// Length of a hello of version 1 in bytes. Later versions may append fields, up to [`MAX_LEN`].
+/// Length of the fixed part of a hello in bytes. Later versions may append fields, up to [`MAX_LEN`].
 const LEN: usize = 4 + 2 + 2 + 1 + 16 + 8 + 16 + 8 + 1 + 16 + 2;
 
 /// Protocol versions, oldest and newest.
@@ -42,7 +38,7 @@ pub(super) type Versions = (u16, u16);
 /// Length of magic and versions in bytes, which are the same in every version.
 const HEAD_LEN: usize = 4 + 2 + 2;
 
-/// Longest accepted hello in bytes. Releases before 0.1.5 accept only 512, but ask for no early answers.
+/// Longest accepted hello in bytes.
 const MAX_LEN: usize = 512 + early_answers::MAX_BYTES;
 
 /// Purpose of a connection.
@@ -70,8 +66,6 @@ pub(super) struct Hello {
 }
 
 /// Reason to refuse a connection. The QUIC close frame carries its code and text.
-///
-/// Peers before 0.1.5 search the text for "its disk was rolled back", "revoked" and "expired", so keep these words.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
     #[error("malformed hello")]
@@ -196,8 +190,9 @@ impl Refusal {
 
 /// Remedy for nodes without a common protocol version.
 const fn version_remedy(ours: Versions, theirs: Versions) -> &'static str {
-    if ours.1 == 0 || theirs.1 == 0 {
-        "version 0 is no longer supported: stop all nodes, then start them with the same release"
+    // Release 0.1.5 is the first with version 2, and the last with version 1.
+    if ours.1 < 2 || theirs.1 < 2 {
+        "upgrade every node and client to release 0.1.5 first"
     } else {
         "upgrade one release at a time"
     }
@@ -348,7 +343,7 @@ mod tests {
         }
     }
 
-    /// Layout of version 1; see `docs/formats/wire.md`.
+    /// See `docs/formats/wire.md`.
     #[test]
     fn golden_vector() {
         let hex: String = hello()
@@ -358,7 +353,7 @@ mod tests {
             .collect();
         let expected = [
             "5256564e",
-            "0001",
+            "0002",
             "0003",
             "01",
             "01010101010101010101010101010101",
@@ -431,7 +426,7 @@ mod tests {
             }
             .to_string()
         };
-        assert!(text((0, 0)).contains("stop all nodes"), "{}", text((0, 0)));
+        assert!(text((1, 1)).contains("0.1.5 first"), "{}", text((1, 1)));
         assert!(text((4, 5)).contains("one release at a time"), "{}", text((4, 5)));
     }
 
@@ -440,7 +435,7 @@ mod tests {
         fn arbitrary_bytes_never_panic(mut bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let _ = Hello::decode(&bytes, VERSIONS);
             if let Some(start) = bytes.get_mut(..8) {
-                start.copy_from_slice(b"RVVN\0\x01\0\x01");
+                start.copy_from_slice(b"RVVN\0\x02\0\x02");
             }
             let _ = Hello::decode(&bytes, VERSIONS);
         }

@@ -9,7 +9,7 @@ use super::{EpochKey, OpenError};
 
 /// First byte of a datagram whose sender has a durable boot epoch that rises with every start.
 ///
-/// Version 0 of the layout is unstable and will be refused by later releases.
+/// Version of the layout.
 pub(super) const VERSION: u8 = 0;
 
 /// First byte of a datagram whose sender has no durable boot epoch and drew a random salt at its start.

@@ -158,13 +158,6 @@ impl KeyRing {
         ring.versioned(term, 1)
     }
 
-    /// Earlier name of [`Self::create`].
-    #[deprecated(note = "renamed to `create`")]
-    #[must_use]
-    pub fn found(key: GossipKey, term: u64, now_ms: u64) -> Self {
-        Self::create(key, term, now_ms)
-    }
-
     /// Ring with `key` as the next key: all nodes open datagrams under it, no node seals under it yet.
     /// Replaces an earlier next key.
     ///

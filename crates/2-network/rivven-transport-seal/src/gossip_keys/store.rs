@@ -14,7 +14,7 @@ use crate::{
     secret_file::{self, ReadError},
 };
 
-/// Extension of the file with the SHA-256 of the ring's file, whose own format earlier releases must be able to read.
+/// Extension of the file with the SHA-256 of the ring's file, whose own format release 0.1.5 must be able to read.
 const CHECKSUM_EXTENSION: &str = "sha256";
 
 /// Error of the key ring file. Nothing was changed.

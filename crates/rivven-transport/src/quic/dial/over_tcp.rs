@@ -228,8 +228,7 @@ struct Target<'a> {
 impl Target<'_> {
     /// Performs the TLS handshake. Its server name (SNI) is the host name that was dialled, by which an ingress may route.
     ///
-    /// If that fails, a second connection has the internal name. Nodes before 0.1.5 relay only by this name, and an ingress
-    /// may have been set up for it.
+    /// If that fails, a second connection has the internal name, for an ingress that routes only that one.
     async fn handshake(
         &self,
         shared: &Shared,

@@ -108,6 +108,29 @@ async fn nodes_without_a_common_version_refuse_each_other_and_name_both_ranges()
 }
 
 #[tokio::test]
+async fn release_0_1_5_is_served_and_older_releases_are_refused() {
+    let ca = authority();
+    let one = start(identity(&ca, 1));
+    let start_speaking = |node, versions| {
+        let mut builder = quic(identity(&ca, node));
+        builder.versions = versions;
+        let peer = builder.start().unwrap();
+        introduce(&one, &peer);
+        introduce(&peer, &one);
+        peer
+    };
+    let previous = start_speaking(2, (1, 2));
+    echo(&previous, 1, ctx(5_000)).await.unwrap();
+
+    let older = start_speaking(3, (1, 1));
+    for (from, to) in [(&older, 1), (&one, 3)] {
+        let error = echo(from, to, ctx(1_500)).await.unwrap_err();
+        assert_eq!(error.code(), "incompatible");
+        assert!(error.to_string().contains("0.1.5 first"), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn refused_connections_in_a_loop_are_logged_once() {
     let ca = authority();
     let one = start(identity(&ca, 1));
