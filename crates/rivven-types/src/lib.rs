@@ -1,4 +1,4 @@
-//! Identities and addresses.
+//! Identities, addresses and the codes of errors.
 //!
 #![doc = include_str!("../README.md")]
 #![no_std]
@@ -6,9 +6,11 @@
 extern crate alloc;
 
 mod addr;
+mod appended;
 mod backoff;
 #[cfg(feature = "encoding")]
 mod encoding;
+mod error;
 mod id;
 #[cfg(feature = "std")]
 mod invariant;
@@ -22,6 +24,12 @@ mod shell;
 mod text;
 
 pub use addr::{ParsePeerAddrError, PeerAddr};
+pub use error::{
+    class::{ErrorClass, Retry},
+    code::{Case, Code, Delivery, Subject},
+    codes,
+    explanation::{Explain, Explanation},
+};
 pub use id::{BootEpoch, ClusterId, InstanceId, NodeId, ParseIdError};
 pub use metric::{Metric, MetricKind};
 pub use scope::AddrScope;
@@ -31,11 +39,13 @@ pub use scope::AddrScope;
 pub mod internal {
     pub use crate::{
         addr::with_port,
+        appended::appended,
         backoff::Backoff,
+        error::code::without_links,
         planted::is_planted,
         random::SplitMix64,
         shell::{ShellCommand, shell_option, shell_quoted},
-        text::{rounded_size, span},
+        text::{millis, rounded_size, size, span},
     };
     #[cfg(feature = "std")]
     pub use crate::{invariant::ensure_invariant, mutex::lock};

@@ -3,7 +3,7 @@
 /// Name, kind, labels and description of a metric.
 ///
 /// Each crate defines its metrics once, in a constant `METRICS`. The `HELP` and `TYPE` lines of `GET /metrics` and the
-/// tables of `docs/operating/metrics.md` have the same content.
+/// tables of the page `operating/metrics.md` are made from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metric {
     /// Name with its unit, such as `rivven_raft_write_seconds`.

@@ -2,6 +2,25 @@
 
 use alloc::{format, string::String};
 
+/// Formats a measured size with one decimal, in the largest unit of which it has at least one.
+#[must_use]
+pub fn size(bytes: u64) -> String {
+    let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
+    match units.into_iter().find(|(_, bits)| bytes >> bits > 0) {
+        Some((unit, bits)) => format!("{:.1} {unit}", bytes as f64 / (1_u64 << bits) as f64),
+        None => format!("{bytes} B"),
+    }
+}
+
+/// Formats microseconds as milliseconds, such as `0.4 ms` or `120 ms`.
+#[must_use]
+pub fn millis(micros: u64) -> String {
+    match micros {
+        ..10_000 => format!("{}.{} ms", micros / 1_000, micros % 1_000 / 100),
+        _ => format!("{} ms", micros / 1_000),
+    }
+}
+
 /// Formats a size, rounded down. Uses GiB from 10 GiB on, MiB from 10 MiB on, and KiB below that.
 #[must_use]
 pub fn rounded_size(bytes: u64) -> String {

@@ -1,0 +1,95 @@
+//! The table of errors: a constant for each code, with its class, its meanings and their remedies.
+//!
+//! `rivven-node explain CODE` prints a row, and the site shows all of them on the page `errors.md`.
+
+use crate::error::code::{Code, Subject};
+
+/// Defines the codes of one subject.
+///
+/// A row has the constant, the name, the [`ErrorClass`](crate::ErrorClass), optionally the
+/// [`Delivery`](crate::Delivery), and one `"meaning" => "remedy"` for each situation in which the code occurs.
+macro_rules! codes {
+    ($subject:literal; $(
+        $constant:ident = $name:literal, $class:ident $(, $delivery:ident)? {
+            $($meaning:literal => $remedy:literal,)+
+        }
+    )+) => {
+        use crate::error::{class::ErrorClass, code::{Case, Code, Row, Subject}};
+
+        $(
+            #[doc = concat!("`", $name, "`:" $(, "\n- ", $meaning)+)]
+            pub const $constant: Code = Code(&Row {
+                name: $name,
+                class: ErrorClass::$class,
+                delivery: codes!(@delivery $($delivery)?),
+                cases: &[$(Case { meaning: $meaning, remedy: $remedy }),+],
+            });
+        )+
+
+        pub(super) static SUBJECT: Subject = Subject { name: $subject, codes: &[$($constant),+] };
+    };
+    (@delivery) => { None };
+    (@delivery $delivery:ident) => { Some(crate::error::code::Delivery::$delivery) };
+}
+
+mod backups;
+mod calls;
+mod certificates;
+mod configuration;
+mod data_directory;
+mod datagrams;
+mod doctor;
+mod founding;
+mod groups;
+mod http;
+mod keys;
+mod members;
+mod partitions;
+mod processes;
+mod program;
+mod raft_log;
+mod records;
+mod ring;
+mod states;
+mod transfers;
+
+pub use self::{
+    backups::*, calls::*, certificates::*, configuration::*, data_directory::*, datagrams::*, doctor::*,
+    founding::*, groups::*, http::*, keys::*, members::*, partitions::*, processes::*, program::*,
+    raft_log::*, records::*, ring::*, states::*, transfers::*,
+};
+
+/// All subjects with their codes.
+pub static SUBJECTS: &[&Subject] = &[
+    &configuration::SUBJECT,
+    &certificates::SUBJECT,
+    &processes::SUBJECT,
+    &data_directory::SUBJECT,
+    &raft_log::SUBJECT,
+    &backups::SUBJECT,
+    &founding::SUBJECT,
+    &doctor::SUBJECT,
+    &keys::SUBJECT,
+    &members::SUBJECT,
+    &partitions::SUBJECT,
+    &records::SUBJECT,
+    &groups::SUBJECT,
+    &states::SUBJECT,
+    &ring::SUBJECT,
+    &calls::SUBJECT,
+    &transfers::SUBJECT,
+    &datagrams::SUBJECT,
+    &http::SUBJECT,
+    &program::SUBJECT,
+];
+
+/// All codes.
+pub fn all() -> impl Iterator<Item = Code> {
+    SUBJECTS.iter().flat_map(|subject| subject.codes).copied()
+}
+
+/// Code with this name. `None` for a program's own code, and for that of a later release.
+#[must_use]
+pub fn find(name: &str) -> Option<Code> {
+    all().find(|code| code.as_str() == name)
+}

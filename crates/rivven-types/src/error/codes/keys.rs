@@ -1,0 +1,234 @@
+//! Codes of writes and reads.
+
+codes! {
+    "keys";
+
+    NO_LEADER = "no-leader", Unavailable {
+        "no leader answered in time" => "repeat",
+    }
+    OVERLOADED = "overloaded", Unavailable, Refused {
+        "too many calls are in flight, or a large write has waited too long for its turn"
+            => "back off, then repeat",
+        "this client has used up its share of the node's [memory \
+         budget](operating/quotas.md#the-memory-budget)"
+            => "back off, then repeat",
+    }
+    NOT_READY = "not-ready", Unavailable {
+        "the cluster is not founded yet, or this node is stopping" => "wait, or ask another node",
+        "the node waits for the condition in the message" => "wait, or read `/readyz`",
+    }
+    STOPPED = "stopped", Unavailable {
+        "this node has stopped" => "ask another node",
+    }
+    DISK_FULL = "disk-full", Unavailable {
+        "the disk of this node is full" => "ask another node, or free some space",
+        "the disk is full, so the node cannot start"
+            => "free some space; do not use another directory, because this one contains the node's votes",
+        "the disk is full. The node stops leading, and takes no part in the Raft group. No acknowledged \
+         write is lost"
+            => "free some space. The node resumes as soon as it can write 8 MiB. If `log.journal` is \
+                larger than that, the node needs as much space as that file has",
+    }
+    COMMAND_TOO_LARGE = "command-too-large", TooLarge {
+        "the command exceeds 4 MiB" => "split it",
+    }
+    OPERATIONS_OUT_OF_RANGE = "operations-out-of-range", Invalid {
+        "a transaction has more operations or comparisons than \
+         [`transaction-operations`](operating/limits.md#long-transactions) allows, by default 128. Or the \
+         command has no operation, more than 128 operations, or more than one transaction"
+            => "split it, or raise the setting",
+    }
+    LEASE_NOT_FOUND = "lease-not-found", NotFound {
+        "the lease has expired, was revoked, or belongs to a single key" => "grant a new one",
+    }
+    LEASE_NOT_OWNED = "lease-not-owned", Denied {
+        "the lease belongs to another client, and this one may use [certain \
+         keys](operating/secure.md#clients-with-few-keys) only"
+            => "grant a lease of its own",
+    }
+    SESSION_QUOTA = "session-quota", Conflict {
+        "this client has as many sessions, leases, keys or bytes as its [quota](operating/quotas.md) \
+         allows; others are not affected"
+            => "close, revoke or delete some, or raise the setting that the message names",
+    }
+    LEASE_QUOTA = "lease-quota", Conflict {
+        "this client has as many sessions, leases, keys or bytes as its [quota](operating/quotas.md) \
+         allows; others are not affected"
+            => "close, revoke or delete some, or raise the setting that the message names",
+    }
+    KEY_QUOTA = "key-quota", Conflict {
+        "this client has as many sessions, leases, keys or bytes as its [quota](operating/quotas.md) \
+         allows; others are not affected"
+            => "close, revoke or delete some, or raise the setting that the message names",
+    }
+    BYTE_QUOTA = "byte-quota", Conflict {
+        "this client has as many sessions, leases, keys or bytes as its [quota](operating/quotas.md) \
+         allows; others are not affected"
+            => "close, revoke or delete some, or raise the setting that the message names",
+    }
+    REQUEST_QUOTA = "request-quota", Throttled, Refused {
+        "this client sends more requests than its [quota](operating/quotas.md) allows. The node has \
+         delayed this request for that reason, and the request has timed out meanwhile"
+            => "send fewer requests at a time, or raise `client-requests-per-second`",
+    }
+    WATCH_QUOTA = "watch-quota", Throttled {
+        "this client has as many watches on this node as its [quota](operating/quotas.md) allows"
+            => "end some, or raise `client-watches`",
+    }
+    TOO_MANY_KEYS = "too-many-keys", Conflict {
+        "the state of the cluster is as large as [clients may make it](operating/quotas.md); deletes and \
+         renewals still work"
+            => "delete keys, or raise `total-keys` or `total-bytes` if the nodes have the memory",
+    }
+    STATE_FULL = "state-full", Conflict {
+        "the state of the cluster is as large as [clients may make it](operating/quotas.md); deletes and \
+         renewals still work"
+            => "delete keys, or raise `total-keys` or `total-bytes` if the nodes have the memory",
+    }
+    MEMORY_FULL = "memory-full", Conflict {
+        "the named voter has too little [memory](operating/quotas.md#memory) for a larger state; deletes \
+         and renewals still work"
+            => "delete keys, or give that node more memory",
+    }
+    TOO_MANY_LEASES = "too-many-leases", Conflict {
+        "the cluster has 100,000 leases. A client gets this error from 90,000 leases on"
+            => "share leases between keys, or revoke some",
+    }
+    LEASE_FULL = "lease-full", Conflict {
+        "the lease has 10,000 keys" => "attach further keys to another lease",
+    }
+    TTL_OUT_OF_RANGE = "ttl-out-of-range", Invalid {
+        "the lifetime is not 1 s to 30 days for a lease, or 5 s to 7 days for a session"
+            => "choose a value in this range",
+    }
+    TOO_MANY_WATCHES = "too-many-watches", Unavailable {
+        "this node already serves [as many watches over HTTP as it \
+         can](operating/admin-api.md#limits-of-connections). That is 64 to 4,096 watches, depending on \
+         its limit of open files"
+            => "ask another node, end a watch, or raise the limit of open files",
+        "this node already serves 64 watches of its status over HTTP"
+            => "ask another node, or end such a watch",
+    }
+    TOO_MANY_SESSIONS = "too-many-sessions", Conflict {
+        "10,000 sessions are open. A client gets this error from 9,000 sessions on"
+            => "close some, or wait until some expire",
+    }
+    SESSION_NUMBER_REUSED = "session-number-reused", Conflict {
+        "the sequence number was used for another command of this session" => "use each number once",
+    }
+    SESSION_LOST = "session-lost", Unknown {
+        "the session has expired, or it has already used a sequence number that is 256 or more above that \
+         of this write"
+            => "read to see whether the write took effect, then open a new session",
+    }
+    FEATURE_NOT_FINALIZED = "feature-not-finalized", Conflict {
+        "the command needs a feature level that is not finalised"
+            => "upgrade every member, then finalise the level",
+    }
+    FEATURE_NOT_SUPPORTED = "feature-not-supported", Conflict {
+        "a member does not support the level to be finalised, according to the leader's check"
+            => "upgrade that member",
+    }
+    MEMBER_UNREACHABLE = "member-unreachable", Unavailable {
+        "a member did not answer which feature levels it supports" => "start it, or remove it",
+    }
+    INVALID_FEATURE = "invalid-feature", Invalid {
+        "the feature's name is empty or too long, or its level is 0" => "choose another name or level",
+    }
+    TOO_MANY_FEATURES = "too-many-features", Invalid {
+        "64 features are already finalised" => "use the name of one of these features",
+    }
+    COMPACTED = "compacted", Gone {
+        "the history of keys no longer has the requested revision. A watch gets this error if its reader \
+         was too slow. The message names the oldest revision that is left"
+            => "read the current state, and continue from its revision",
+    }
+    FUTURE_REVISION = "future-revision", NotFound {
+        "this node has not reached the revision" => "repeat, or read linearizably",
+    }
+    COMMAND_REFUSED = "command-refused", Invalid {
+        "the state machine refused the command and gives its own code" => "correct the command",
+    }
+    KEY_TOO_LONG = "key-too-long", Invalid {
+        "the key exceeds 4 KiB" => "shorten it",
+    }
+    VALUE_TOO_LARGE = "value-too-large", TooLarge {
+        "the value exceeds 1 MiB" => "split it",
+    }
+    EMPTY_KEY = "empty-key", Invalid {
+        "the key is empty" => "name a key",
+    }
+    COMMAND_NOT_ENCODABLE = "command-not-encodable", Invalid {
+        "postcard can encode this command type, but cannot decode it again. The cause is a serde \
+         attribute such as `tag`, `untagged`, `flatten` or `skip_serializing_if`"
+            => "derive `Serialize` and `Deserialize` without these attributes",
+    }
+    UNKNOWN_NAMESPACE = "unknown-namespace", Invalid {
+        "this release does not know the command" => "run one release on all nodes",
+    }
+    UNKNOWN_OUTCOME = "unknown-outcome", Unknown {
+        "the leader or the connection was lost during the call" => "read, then repeat",
+    }
+    QUERY_REFUSED = "query-refused", Invalid {
+        "the state machine does not answer this query, or no queries of clients at all"
+            => "correct the query, or read on a node",
+    }
+    NO_QUERIES = "no-queries", Invalid {
+        "the state machine does not answer this query, or no queries of clients at all"
+            => "correct the query, or read on a node",
+    }
+    KEY_NOT_FOUND = "key-not-found", NotFound {
+        "`kv get`, or a conditional change, of a key that does not exist" => "check with `kv list`",
+        "the path, health check or key does not exist" => "check the name",
+    }
+    KEY_CHANGED = "key-changed", Conflict {
+        "the key exists, or is not at the expected revision" => "read it, then repeat",
+    }
+    INVALID_LOCK_NAME = "invalid-lock-name", Usage {
+        "the name of a lock, an election or a singleton is not 1 to 200 ASCII letters, digits and \
+         characters of `.-_:/@+`"
+            => "choose another name",
+    }
+    LOCK_HELD = "lock-held", Conflict {
+        "the lock did not become free in time. The time limit is `--wait` for `rivven-node lock` and \
+         `election`, and `wait_ms` over HTTP"
+            => "try again later, or wait longer",
+    }
+    LOCK_LOST = "lock-lost", Conflict {
+        "another contender may now hold the lock, or lead the election. Either no renewal was confirmed \
+         within the time to live, or the key of the lock was deleted"
+            => "stop the protected work, then acquire the lock again",
+        "in the job of a singleton: another node may now run the job" => "return from the job",
+    }
+    WATCH_LOST = "watch-lost", Unavailable {
+        "the node that serves the watch has no quorum, or applies no log entries"
+            => "call the watch again to resume it, or continue on another node. `kv watch` does so by \
+                itself",
+        "a client has found no node with a quorum in time" => "call the watch again to resume it",
+    }
+    NO_NODE_ANSWERED = "no-node-answered", Unavailable, Undelivered {
+        "none of the client's addresses answered"
+            => "check the addresses, the certificate, and whether the nodes run",
+    }
+    ROLE_NOT_ALLOWED = "role-not-allowed", Denied, Refused {
+        "the role in the caller's certificate does not permit this" => "use a certificate with another role",
+        "the role in the caller's certificate does not permit this method"
+            => "use a certificate with another role",
+        "the role of the token or certificate does not include the request"
+            => "use one with the [role](operating/secure.md#roles) that the message names",
+    }
+    BEHIND = "behind", Unavailable {
+        "this node did not apply the log far enough in time" => "repeat, or ask another node",
+    }
+    NOT_A_VOTER = "not-a-voter", Invalid {
+        "leadership can only be transferred to a voter" => "choose a voter",
+    }
+    NOT_SAFE_TO_STOP = "not-safe-to-stop", Unavailable {
+        "`node drain --wait` has timed out, and stopping the node would still interrupt something. The \
+         message says what. The node stays drained"
+            => "follow the message, then repeat the command",
+    }
+    TRANSFER_TIMEOUT = "transfer-timeout", Unknown {
+        "the target did not take over in time" => "check which node leads",
+    }
+}
