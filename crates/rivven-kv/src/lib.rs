@@ -42,10 +42,7 @@ pub use store::KvStore;
 pub mod internal {
     pub use crate::{
         apply::check::check_txn_entries,
-        query::{
-            Answers,
-            predecessor::{Predecessor, PredecessorQuery},
-        },
+        query::predecessor::{Predecessor, PredecessorQuery},
         store::defragment::Defragmenter,
     };
 }

@@ -168,38 +168,35 @@ fn page<'a>(entries: impl Iterator<Item = (&'a str, &'a KvEntry)>, revision: u64
     page
 }
 
-/// Reads with which a node serves queries and watches.
-pub trait Answers {
+impl KvStore {
     /// Answers a query.
-    fn evaluate(&self, query: KvQuery) -> KvAnswer;
-
-    /// Keys that the current revision has changed, if it was too large for the history.
-    fn oversized_revision(&self) -> Option<impl Iterator<Item = &str>>;
-
-    /// Clone for reads of keys at any readable revision. It keeps no lease alive, and must execute no command.
-    fn keys_and_history(&self) -> KvStore;
-
-    /// Like [`Self::keys_and_history`], for the current revision only.
-    fn current_keys(&self) -> KvStore;
-}
-
-impl Answers for KvStore {
-    fn evaluate(&self, query: KvQuery) -> KvAnswer {
+    #[must_use]
+    #[doc(hidden)]
+    pub fn evaluate(&self, query: KvQuery) -> KvAnswer {
         evaluate(self, query).unwrap_or_else(KvAnswer::NotAt)
     }
 
-    fn oversized_revision(&self) -> Option<impl Iterator<Item = &str>> {
+    /// Keys that the current revision has changed, if it was too large for the history.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn oversized_revision(&self) -> Option<impl Iterator<Item = &str>> {
         Some(self.history.oversized(self.revision)?.iter().map(|key| &**key))
     }
 
-    fn keys_and_history(&self) -> Self {
+    /// Clone for reads of keys at any readable revision. It keeps no lease alive, and must execute no command.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn keys_and_history(&self) -> Self {
         Self {
             leases: Leases::default(),
             ..self.clone()
         }
     }
 
-    fn current_keys(&self) -> Self {
+    /// Like [`Self::keys_and_history`], for the current revision only.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn current_keys(&self) -> Self {
         Self {
             history: History::starting_at(self.revision, Limits::default()),
             ..self.keys_and_history()

@@ -238,12 +238,21 @@ impl<S: StateMachine> RaftBuilder<S> {
         self
     }
 
+    /// Lets the node play a release that supports only `level` of the library's feature.
+    #[cfg(test)]
+    pub(crate) fn release_level(mut self, level: u32) -> Self {
+        self.settings.features.insert(RIVVEN_FEATURE.to_owned(), level);
+        self
+    }
+
     /// Finalises a level automatically once every member has supported it for `after` without interruption. Off by
     /// default.
     ///
     /// Until a level is finalised, members can return to their earlier release; afterwards they cannot. `after` is
     /// therefore the trial period of a new release on all nodes. It starts again when a member does not answer. The
     /// leader's setting applies; the leader checks every 10 s, or every `after` if that is shorter.
+    ///
+    /// Every group finalises [`BASE_LEVEL`](crate::features::BASE_LEVEL) by itself, also without this setting.
     #[must_use]
     pub const fn auto_finalize(mut self, after: Duration) -> Self {
         self.settings.auto_finalize = Some(after);

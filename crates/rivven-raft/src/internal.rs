@@ -4,10 +4,10 @@ mod attached;
 
 pub use rivven_raft_client::system::membership::Records;
 
-pub use self::attached::{Attach, GroupControl, GroupMembers, MemberEdit, create_log};
+pub use self::attached::{GroupMembers, MemberEdit, create_log};
 pub use crate::offline::restore::read_backup;
 pub use crate::{
-    backup::attachments::{Attachment, WithAttachments, restored_path, service_attachment},
+    backup::attachments::{Attachment, restored_path, service_attachment},
     snapshots::rate::SnapshotRate,
     state::applied::Consumer,
 };

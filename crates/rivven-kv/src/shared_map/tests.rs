@@ -32,7 +32,10 @@ fn check_nodes(node: &Node<u32, u32>, lower: Option<u32>, upper: Option<u32>) ->
                 check_nodes(child, lower, upper)
             });
             let depths: Vec<usize> = depths.collect();
-            assert!(depths.windows(2).all(|pair| pair[0] == pair[1]), "{depths:?}");
+            assert!(
+                depths.array_windows().all(|[left, right]| left == right),
+                "{depths:?}"
+            );
             depths[0] + 1
         }
     }

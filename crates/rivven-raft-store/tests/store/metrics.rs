@@ -88,23 +88,23 @@ async fn batches_bytes_reads_and_failures_are_counted() {
     let mut store = Store::open_with_backend(disk.clone(), "disk", inline()).unwrap();
     append(&mut store, entries(1, 0..40)).await.unwrap();
     append(&mut store, entries(1, 40..50)).await.unwrap();
-    assert_eq!(sums.of("raft_log_batch_entries"), (50.0, 2));
-    assert_eq!(sums.of("raft_log_commit_seconds").1, 2);
-    let (bytes, _) = sums.of("raft_log_written_bytes_total");
+    assert_eq!(sums.of("rivven_raft_log_batch_entries"), (50.0, 2));
+    assert_eq!(sums.of("rivven_raft_log_commit_seconds").1, 2);
+    let (bytes, _) = sums.of("rivven_raft_log_written_bytes_total");
     assert!(bytes > 50.0 * 20.0);
-    assert_eq!(sums.of("raft_log_batch_bytes"), (bytes, 2));
+    assert_eq!(sums.of("rivven_raft_log_batch_bytes"), (bytes, 2));
 
     // The tail of this store is small, so older entries come from the file.
     store.reader().try_get_log_entries(..).await.unwrap();
-    let tail = sums.of("raft_log_tail_entries_total").0;
-    let file = sums.of("raft_log_file_entries_total").0;
+    let tail = sums.of("rivven_raft_log_tail_entries_total").0;
+    let file = sums.of("rivven_raft_log_file_entries_total").0;
     assert!(tail >= 1.0 && file >= 1.0, "{tail} and {file}");
     assert!((tail + file - 50.0).abs() < f64::EPSILON, "{tail} and {file}");
 
     disk.fill_at_write(disk.writes() + 1);
     store.save_vote(&vote(1)).await.unwrap_err();
     store.save_vote(&vote(1)).await.unwrap_err();
-    assert_eq!(sums.of("raft_log_failures_total disk-full"), (1.0, 1));
+    assert_eq!(sums.of("rivven_raft_log_failures_total disk-full"), (1.0, 1));
 }
 
 #[tokio::test(flavor = "current_thread")]
@@ -118,5 +118,5 @@ async fn the_queue_is_measured_where_there_is_one() {
     append(&mut store, entries(1, 0..3)).await.unwrap();
     drop(store);
     // One operation was queued and taken from the queue.
-    assert_eq!(sums.of("raft_log_queue_depth"), (0.0, 2));
+    assert_eq!(sums.of("rivven_raft_log_queue_depth"), (0.0, 2));
 }

@@ -69,30 +69,20 @@ pub fn restored_path(data_dir: &Path, name: &str) -> PathBuf {
     }
 }
 
-/// Adds attachments to a [`Backup`].
-pub trait WithAttachments {
-    /// Writes a new backup of `cluster` to `file`. The new backup consists of `attachments` and the content of `self`.
-    /// Returns the new backup, which reads from `file`.
+impl Backup {
+    /// Writes a new backup of `cluster` to `path`. The new backup consists of `attachments` and the content of `self`.
+    /// Returns the new backup, which reads from that file.
     ///
     /// The file is unlinked as soon as it is written. The file's disk space and `permit` are released only when the
     /// returned backup is dropped.
-    fn with_attachments(
-        self,
-        cluster: ClusterId,
-        attachments: Vec<Attachment>,
-        file: PathBuf,
-        permit: OwnedSemaphorePermit,
-    ) -> BoxFuture<'static, io::Result<Backup>>;
-}
-
-impl WithAttachments for Backup {
-    fn with_attachments(
+    #[doc(hidden)]
+    pub fn with_attachments(
         self,
         cluster: ClusterId,
         attachments: Vec<Attachment>,
         path: PathBuf,
         permit: OwnedSemaphorePermit,
-    ) -> BoxFuture<'static, io::Result<Backup>> {
+    ) -> BoxFuture<'static, io::Result<Self>> {
         let tasks = self.tasks.clone();
         let written = tasks.blocking(move || {
             let write = || {

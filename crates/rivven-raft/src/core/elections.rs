@@ -207,6 +207,6 @@ mod tests {
         let all: Vec<_> = (0..100)
             .map(|random| backoff(5, timeout, random * 7_919))
             .collect();
-        assert!(all.windows(2).all(|two| two[0] != two[1]));
+        assert!(all.array_windows().all(|[first, next]| first != next));
     }
 }

@@ -34,16 +34,12 @@ use crate::{
 const FIRST_OFFSET: u16 = 0x0f00;
 const SLOT_IDS: u16 = 0x80;
 
-/// Extension of [`RaftBuilder`] that builds an *attached* group: an additional Raft group on an existing transport.
-pub trait Attach {
+impl<S: StateMachine> RaftBuilder<S> {
     /// Runs the group on an existing transport. `slot` selects the group's range of method ids. It must be below 224,
     /// and the same on all nodes.
     #[must_use]
-    fn attached(self, network: (&Transport, &Router), slot: u16, consumer: Arc<dyn Consumer>) -> Self;
-}
-
-impl<S: StateMachine> Attach for RaftBuilder<S> {
-    fn attached(
+    #[doc(hidden)]
+    pub fn attached(
         self,
         (transport, router): (&Transport, &Router),
         slot: u16,
@@ -79,31 +75,10 @@ pub enum MemberEdit {
     Remove(NodeId),
 }
 
-/// Methods with which the owner of attached (additional) Raft groups changes their members and starts their elections.
-pub trait GroupControl {
+impl<S: StateMachine> RaftNode<S> {
     /// Newest membership in the log of this node.
-    fn members(&self) -> GroupMembers;
-
-    /// Returns the position of the last log entry, and whether this node may stand for election. Returns `None` if the
-    /// node has no log.
-    fn candidacy(&self) -> BoxFuture<'_, Option<(LogPosition, bool)>>;
-
-    /// Starts an election with this node as candidate. The other voters may grant their vote even if they have recently
-    /// heard from a leader, that is, while that leader's lease still lasts.
-    fn stand(&self) -> BoxFuture<'_, ()>;
-
-    /// Applies `edit` to the membership, and waits until the change is committed. This node must be the leader.
-    fn edit_members(&self, edit: MemberEdit) -> BoxFuture<'_, Result<(), String>>;
-
-    /// Delays the removal of a member for as long as `is_needed` returns `true` for that member. The member still loses
-    /// its vote during the delay.
-    ///
-    /// The delay applies only while this node leads. Only the first call of this method has an effect.
-    fn delay_removals(&self, is_needed: Box<dyn Fn(NodeId) -> bool + Send + Sync>);
-}
-
-impl<S: StateMachine> GroupControl for RaftNode<S> {
-    fn members(&self) -> GroupMembers {
+    #[doc(hidden)]
+    pub fn members(&self) -> GroupMembers {
         let stored = Arc::clone(&self.inner().source.metrics().borrow_watched().membership_config);
         let nodes = stored
             .nodes()
@@ -114,19 +89,32 @@ impl<S: StateMachine> GroupControl for RaftNode<S> {
         }
     }
 
-    fn candidacy(&self) -> BoxFuture<'_, Option<(LogPosition, bool)>> {
+    /// Returns the position of the last log entry, and whether this node may stand for election. Returns `None` if the
+    /// node has no log.
+    #[doc(hidden)]
+    pub fn candidacy(&self) -> BoxFuture<'_, Option<(LogPosition, bool)>> {
         candidacy(self.inner()).boxed()
     }
 
-    fn stand(&self) -> BoxFuture<'_, ()> {
+    /// Starts an election with this node as candidate. The other voters may grant their vote even if they have recently
+    /// heard from a leader, that is, while that leader's lease still lasts.
+    #[doc(hidden)]
+    pub fn stand(&self) -> BoxFuture<'_, ()> {
         stand(self.inner()).boxed()
     }
 
-    fn edit_members(&self, edit: MemberEdit) -> BoxFuture<'_, Result<(), String>> {
+    /// Applies `edit` to the membership, and waits until the change is committed. This node must be the leader.
+    #[doc(hidden)]
+    pub fn edit_members(&self, edit: MemberEdit) -> BoxFuture<'_, Result<(), String>> {
         edit_members(self.inner(), edit).boxed()
     }
 
-    fn delay_removals(&self, is_needed: Box<dyn Fn(NodeId) -> bool + Send + Sync>) {
+    /// Delays the removal of a member for as long as `is_needed` returns `true` for that member. The member still loses
+    /// its vote during the delay.
+    ///
+    /// The delay applies only while this node leads. Only the first call of this method has an effect.
+    #[doc(hidden)]
+    pub fn delay_removals(&self, is_needed: Box<dyn Fn(NodeId) -> bool + Send + Sync>) {
         let _ = self.inner().driver.is_needed.set(is_needed);
     }
 }

@@ -43,7 +43,7 @@ async fn start_supporting(network: &MemoryNetwork, node_id: NodeId, level: u32) 
     };
     let builder = RaftNode::builder(config)
         .transport(transport, router)
-        .feature(RIVVEN_FEATURE, level)
+        .release_level(level)
         .seed(node_id);
     builder.state_machine(KvStore::new()).start().await.unwrap()
 }

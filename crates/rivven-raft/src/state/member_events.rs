@@ -7,7 +7,7 @@ use std::{
 
 use metrics::{counter, gauge};
 use rivven_raft_client::system::membership::{
-    MAX_MEMBERSHIP_EVENTS, MemberCommand, MembershipEvent, MembershipEventKind, Recorded as _,
+    MAX_MEMBERSHIP_EVENTS, MemberCommand, MembershipEvent, MembershipEventKind,
 };
 use rivven_types::{NodeId, internal::lock};
 

@@ -34,7 +34,7 @@ async fn every_stage_of_a_write_and_the_lag_of_each_follower_are_told() {
         });
     });
     let stages = ["write", "write_queue", "write_commit", "write_apply"];
-    let told = |stage: &str, what: &str| values.of(&format!("raft_{stage}_seconds {what}"));
+    let told = |stage: &str, what: &str| values.of(&format!("rivven_raft_{stage}_seconds {what}"));
     let all = |what| stages.map(|stage| told(stage, what));
     let counts = all("count");
     let sums = all("sum");
@@ -61,7 +61,7 @@ async fn every_stage_of_a_write_and_the_lag_of_each_follower_are_told() {
         );
     }
 
-    let lag = |follower| values.of(&format!("raft_follower_lag_entries {follower}"));
+    let lag = |follower| values.of(&format!("rivven_raft_follower_lag_entries {follower}"));
     isolate(&fabric, 3, &[1, 2]);
     for _ in 0..WRITES {
         put(&nodes[0], "k", "v").await;

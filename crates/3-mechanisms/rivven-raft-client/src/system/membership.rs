@@ -30,7 +30,7 @@ mod view;
 pub(crate) mod wire;
 
 pub(crate) use self::record::{MemberRecord, Names};
-pub use events::{MAX_MEMBERSHIP_EVENTS, MembershipEvent, MembershipEventKind, Recorded};
+pub use events::{MAX_MEMBERSHIP_EVENTS, MembershipEvent, MembershipEventKind};
 pub use plan::Next;
 pub use priority::Preference;
 pub use quorum::QuorumState;

@@ -48,8 +48,8 @@ pub(crate) async fn reach_base_level(node: Weak<Inner>) {
 }
 
 impl Inner {
-    /// Whether the group still has to finalise the base level, by the entries that this node has applied. A program
-    /// that declares a lower level of the feature keeps its group below it.
+    /// Whether the group still has to finalise the base level, by the entries that this node has applied. Never for a
+    /// node that plays an older release in a test.
     pub(crate) fn is_below_base_level(&self) -> bool {
         self.shared.numbers().rivven_level < BASE_LEVEL
             && !self.shared.is_attached()

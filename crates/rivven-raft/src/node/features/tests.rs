@@ -217,7 +217,7 @@ async fn an_upgraded_group_reaches_the_base_level_and_no_higher_one() {
         let dir = crate::NodeDir::open(root.path().join("1"), cluster, 1, [1; 16]).unwrap();
         let builder = RaftNode::builder(config).fabric(&Fabric::new()).data_dir(dir);
         let builder = builder.state_machine(KvStore::new());
-        builder.feature("rivven", level).start().await.unwrap()
+        builder.release_level(level).start().await.unwrap()
     };
     let old = start(3).await;
     assert_eq!(old.finalize_feature("rivven", 3).await.unwrap(), 3);

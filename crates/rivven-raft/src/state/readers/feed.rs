@@ -11,7 +11,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use rivven_kv::{KeyRange, KvEvent, KvStore, internal::Answers as _};
+use rivven_kv::{KeyRange, KvEvent, KvStore};
 use rivven_transport_rpc::admission::WatchMemory;
 use rivven_types::internal::lock;
 use tokio::sync::Notify;

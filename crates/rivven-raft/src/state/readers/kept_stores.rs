@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_kv::{KeyRange, KvEntry, KvQuery, KvStore, internal::Answers as _};
+use rivven_kv::{KeyRange, KvEntry, KvQuery, KvStore};
 use rivven_transport_rpc::admission::WatchMemory;
 use rivven_types::internal::{encoding, lock};
 use tokio::{sync::Notify, time::Instant};

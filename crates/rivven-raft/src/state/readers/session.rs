@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_kv::{ChangePosition, KvAnswer, KvQuery, KvStore, Refusal, internal::Answers as _};
+use rivven_kv::{ChangePosition, KvAnswer, KvQuery, KvStore, Refusal};
 use rivven_raft_client::watch::wire::{Wanted, WatchPoll, WatchResults};
 use rivven_types::internal::{encoding, lock};
 use tokio::{sync::watch, time::Instant};

@@ -43,17 +43,11 @@ pub enum MembershipEventKind {
     Forgotten,
 }
 
-/// Forms in which a node keeps and counts changes.
-pub trait Recorded {
+impl MembershipEventKind {
     /// Label of the metric that counts changes.
-    fn name(&self) -> &'static str;
-
-    /// This change of `node`, by the entry at `index`.
-    fn at(self, index: u64, node: NodeId) -> MembershipEvent;
-}
-
-impl Recorded for MembershipEventKind {
-    fn name(&self) -> &'static str {
+    #[must_use]
+    #[doc(hidden)]
+    pub const fn name(&self) -> &'static str {
         match self {
             Self::Joins => "joins",
             Self::Welcome => "welcome",
@@ -67,7 +61,10 @@ impl Recorded for MembershipEventKind {
         }
     }
 
-    fn at(self, index: u64, node: NodeId) -> MembershipEvent {
+    /// This change of `node`, by the entry at `index`.
+    #[must_use]
+    #[doc(hidden)]
+    pub const fn at(self, index: u64, node: NodeId) -> MembershipEvent {
         MembershipEvent {
             index,
             node,
