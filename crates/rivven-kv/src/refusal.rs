@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use rivven_types::{Explain, Explanation};
 use serde::{Deserialize, Serialize};
 
 /// Refusal of a command before it was proposed. Nothing was written.
@@ -22,10 +23,29 @@ impl Refusal {
         }
     }
 
+    /// Stable code in kebab case.
+    #[must_use]
+    pub fn code(&self) -> &str {
+        &self.code
+    }
+
     /// The refusal with its code only, which is the same in every release.
     #[must_use]
     pub fn without_text(&self) -> Self {
         Self::new(self.code.clone(), "")
+    }
+}
+
+impl Explain for Refusal {
+    fn explain(&self) -> Explanation {
+        Explanation::from_message(&self.code, &self.message)
+    }
+}
+
+impl From<Explanation> for Refusal {
+    fn from(explanation: Explanation) -> Self {
+        let message = explanation.to_string();
+        Self::new(explanation.code, message)
     }
 }
 
