@@ -10,7 +10,6 @@
 mod alarms;
 mod applications;
 mod bugs;
-mod earlier_release;
 mod faults;
 mod founding;
 mod migrations;
@@ -20,6 +19,7 @@ mod replays;
 mod restarts;
 mod scheduled;
 mod shrinking;
+mod skips;
 mod state_simulation;
 mod states;
 mod upgrades;

@@ -396,6 +396,10 @@ impl Service for LastFailures {
         "rivven-backup"
     }
 
+    fn schedules_backups(&self) -> bool {
+        true
+    }
+
     fn budget(&self) -> ServiceBudget {
         let mut budget = ServiceBudget::default();
         budget.never_blocks = true;

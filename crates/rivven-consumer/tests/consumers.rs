@@ -39,7 +39,6 @@ impl Shop {
             coordinators.push(rivven_group::serve(rig.node(node)).unwrap());
         }
         rig.wait_ready().await;
-        rig.wait_for_level(7).await;
         let spec = TopicSpec::new(partitions).replication_factor(count);
         rig.node(1)
             .partitions()

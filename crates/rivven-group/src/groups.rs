@@ -108,8 +108,8 @@ pub struct MemberInfo {
     pub revoking: Vec<PartitionId>,
     /// Holder of the member's certificate, such as `client/billing`. `None` for a worker in a node.
     pub client: Option<String>,
-    /// Address and port from which the member has joined, or `node N` for a worker in a node. `None` if it has joined
-    /// through a release up to 0.1.3.
+    /// Address and port from which the member has joined, or `node N` for a worker in a node. `None` if the
+    /// member's key does not say.
     pub host: Option<String>,
 }
 

@@ -12,6 +12,7 @@
 mod assign;
 mod coordinator;
 mod error;
+pub mod findings;
 mod front;
 mod groups;
 mod link;

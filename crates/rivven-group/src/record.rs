@@ -191,7 +191,7 @@ pub(crate) fn decode_offset(key: &str, value: &[u8]) -> Result<Offset, GroupErro
     Ok(Offset { epoch, ..offset })
 }
 
-/// Deserializes an optional trailing field that earlier releases neither write nor read.
+/// Deserializes an optional trailing field, which the bytes may end before.
 pub(crate) fn appended<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {

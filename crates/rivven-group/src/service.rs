@@ -49,8 +49,8 @@ pub fn serve(cluster: &Cluster) -> Result<Singleton, LockError> {
     let handler = Arc::clone(&service);
     cluster
         .router()
-        .register_with_rights::<Heartbeat, _, _>(move |caller, rights, request| {
-            Arc::clone(&handler).handle(request, rights, caller.peer.node, caller.deadline)
+        .register::<Heartbeat, _, _>(move |caller, request| {
+            Arc::clone(&handler).handle(request, caller.rights, caller.peer.node, caller.deadline)
         });
     let partitions = cluster.partitions();
     cluster.tasks().spawn_loop(
@@ -93,7 +93,7 @@ impl Service {
         let (Some(client), Some(_)) = (&request.client, request.sources()) else {
             return Ok(None);
         };
-        let Some(cluster) = self.cluster.upgrade().filter(Cluster::limits_clients) else {
+        let Some(cluster) = self.cluster.upgrade() else {
             return Ok(None);
         };
         let all = cluster.client_use().await;

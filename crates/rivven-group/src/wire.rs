@@ -104,8 +104,7 @@ pub(crate) enum Step {
         /// Whether the member's share waits one session for a successor of the same name.
         keeps_share: bool,
     },
-    /// Stops extending the member's session, at the request of a caller other than the member. Releases up to 0.1.3
-    /// cannot decode this variant.
+    /// Stops extending the member's session, at the request of a caller other than the member.
     Evict,
 }
 
@@ -116,8 +115,7 @@ pub(crate) struct Reply {
     pub(crate) coordinator: NodeId,
     /// Some nodes to call if the coordinator does not answer.
     pub(crate) nodes: Vec<NodeId>,
-    /// The real answer, if releases up to 0.1.3 cannot decode it. `answer` then holds the closest answer that they
-    /// know.
+    /// [`Answer::Evicted`], if that is the real answer. `answer` then holds [`Answer::Replaced`], as 0.1.5 sends it.
     #[serde(deserialize_with = "appended", skip_serializing_if = "Option::is_none")]
     pub(crate) exact: Option<Answer>,
 }

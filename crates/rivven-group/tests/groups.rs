@@ -18,7 +18,6 @@ use rivven_cluster::{
 use rivven_group::{
     Assignment, Claim, Group, GroupError, Groups, MemberId, Offset, PartitionId, Subscription, Worker,
 };
-use rivven_transport_rpc::internal::TransportParts as _;
 use tokio::time::{sleep, timeout};
 
 fn new_rig(founders: u64) -> Rig {

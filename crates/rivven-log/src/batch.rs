@@ -223,22 +223,6 @@ impl Batch {
         record::decode(&self.bytes, self.body())
     }
 
-    /// Whether a record has more than a value.
-    pub(crate) fn has_attributes(&self) -> bool {
-        record::has_attributes(self.body())
-    }
-
-    /// Batch with only the values, for a reader of release 0.1.2.
-    pub(crate) fn without_attributes(self) -> Self {
-        if !self.has_attributes() {
-            return self;
-        }
-        let mut body = BytesMut::new();
-        self.records()
-            .for_each(|record| put_record(&mut body, &record.value));
-        Self::new(self.header, &body)
-    }
-
     fn body(&self) -> &[u8] {
         self.bytes.split_at(Self::HEADER_BYTES).1
     }

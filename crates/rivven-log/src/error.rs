@@ -104,7 +104,7 @@ pub enum LogError {
         /// Position from which the reader misses no record of a later leader.
         resume_at: Position,
     },
-    /// Keys, headers, times of producers and deletions need feature level 7.
+    /// The leader runs 0.1.5, and refuses keys, headers, times of producers and deletions below feature level 7.
     #[error(
         "keys, headers, times of producers and deletions need feature level 7; upgrade all nodes, then see `rivven-node \
          feature list`"
@@ -175,10 +175,9 @@ pub(crate) enum Refusal {
     Unreadable { node: NodeId, cause: String },
     NotGranted { topic: String, is_write: bool },
     TopicDeleted { topic: String },
-    // Release 0.1.2 lacks the methods that answer with the following.
+    // Only a leader of 0.1.5 answers with this.
     LevelNotFinalized,
     DeletionNotGranted { topic: String },
-    // Only for an append with the age of a repeat, which release 0.1.3 lacks.
     ProducerForgotten,
 }
 

@@ -18,6 +18,7 @@ mod batch;
 mod client;
 pub mod conformance;
 mod error;
+pub mod findings;
 mod node;
 pub mod offline;
 mod protocol;

@@ -7,7 +7,6 @@ mod capacity;
 mod clock;
 mod deleted;
 mod disk;
-mod earlier_release;
 mod erase;
 mod faults;
 mod full_disk;
@@ -29,7 +28,6 @@ mod state;
 mod supervisor;
 mod upkeep;
 mod vain_deletions;
-mod waiting_reads;
 mod warning;
 
 pub use self::{

@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Size of the length prefix of each record.
 pub(crate) const LENGTH_BYTES: usize = 4;
 
-/// Flag in a record's length prefix. If it is set, attributes such as the key and headers precede the value. Release
-/// 0.1.2 refuses such a record.
+/// Flag in a record's length prefix. If it is set, attributes such as the key and headers precede the value.
 const HAS_ATTRIBUTES: u32 = 1 << 31;
 
 /// Fields of a [`NewRecord`] other than its value. Their order is part of the format of a batch.
@@ -24,7 +23,7 @@ type Borrowed<'a> = Attributes<&'a str, &'a [u8]>;
 
 /// Record to append. Any type that converts into [`Bytes`] also converts into a record that has only a value.
 ///
-/// All fields other than `value` need feature level 7, and count towards [`MAX_RECORD_BYTES`](crate::MAX_RECORD_BYTES).
+/// All fields count towards [`MAX_RECORD_BYTES`](crate::MAX_RECORD_BYTES).
 ///
 /// ```
 /// use rivven_log::NewRecord;

@@ -75,8 +75,8 @@ pub trait LogStore: Send + Sync + 'static {
     /// Whether one [`StoredLog::sync`] covers what [`StoredLog::append_shared`] has added to any replica, as with a
     /// write-ahead log. By default `false`.
     ///
-    /// If `true`, one thread appends to many replicas, and then syncs them one after the other. The node does so from
-    /// feature level 7 on. Otherwise each replica has a thread of its own.
+    /// If `true`, one thread appends to many replicas, and then syncs them one after the other. Otherwise
+    /// each replica has a thread of its own.
     fn shares_syncs(&self) -> bool {
         false
     }

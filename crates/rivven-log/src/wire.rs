@@ -12,7 +12,7 @@ use rivven_cluster::{
         methods,
     },
 };
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use crate::{
     Batch, Sequence,
@@ -31,12 +31,6 @@ pub(crate) const MAX_PIECES: usize = 1_024;
 
 /// Number of partitions that one call of [`ReadMany`] reads at a time.
 pub(crate) const READS_AT_ONCE: usize = 8;
-
-/// Feature level from which on all nodes know attributes, journals, deleted records and streamed pieces.
-pub(crate) const LEVEL: u32 = 7;
-
-/// Feature level from which on all nodes know [`RESTORING_SETTING`].
-pub(crate) const RESTORE_LEVEL: u32 = 8;
 
 /// Setting of a topic that is being restored. While it has any value, the topic takes only
 /// [`PartitionLog::restore`](crate::PartitionLog::restore): appends and reads wait, and then fail with `topic-restoring`.
@@ -199,9 +193,7 @@ pub(crate) struct AppendRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SingleAppend {
     pub(crate) append: AppendRequest,
-    /// For the first batch of a producer, the longest time since an earlier attempt that may have stored it. Releases up
-    /// to 0.1.3 neither write nor read this field.
-    #[serde(deserialize_with = "appended")]
+    /// For the first batch of a producer, the longest time since an earlier attempt that may have stored it.
     pub(crate) repeat_age_ms: Option<u64>,
 }
 
@@ -213,11 +205,9 @@ pub(crate) struct ReadRequest {
     pub(crate) max_bytes: u32,
     /// Time to wait if `offset` is the end.
     pub(crate) wait_ms: u32,
-    /// Whether the reader knows attributes. Release 0.1.2 neither writes nor reads this field.
-    #[serde(deserialize_with = "appended")]
+    /// Always `true`. A leader of 0.1.5 otherwise strips the keys and headers from the records.
     pub(crate) takes_attributes: bool,
-    /// Whether the reader wants placeholders for records whose loss was accepted. Releases up to 0.1.3 ignore it.
-    #[serde(deserialize_with = "appended")]
+    /// Whether the reader wants placeholders for records whose loss was accepted.
     pub(crate) takes_placeholders: bool,
 }
 
@@ -231,12 +221,6 @@ pub(crate) struct ReadManyRequest {
 
 /// Partitions with news, by their index in the request. Without a response, the caller asks for that one alone.
 pub(crate) type ReadManyResponse = Vec<(u32, Option<ReadResponse>)>;
-
-fn appended<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
-    deserializer: D,
-) -> Result<T, D::Error> {
-    Ok(T::deserialize(deserializer).unwrap_or_default())
-}
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ReadResponse {
@@ -263,16 +247,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_age_of_a_repeat_follows_the_append_of_earlier_releases() {
-        let earlier = [1, b't', 2, 3, 4, 0, 1, 9];
-        let mut single: SingleAppend = decode::prefix(&earlier).unwrap();
-        assert_eq!(single.repeat_age_ms.replace(5), None);
-        let bytes = postcard::to_vec(&single).unwrap();
-        assert_eq!(bytes, [&earlier[..], &[1, 5]].concat());
-        assert_eq!(
-            decode::prefix::<SingleAppend>(&bytes).unwrap().repeat_age_ms,
-            Some(5)
-        );
-        assert_eq!(decode::prefix::<AppendRequest>(&bytes).unwrap().body, [9][..]);
+    fn the_age_of_a_repeat_follows_the_append() {
+        let bytes = [1, b't', 2, 3, 4, 0, 1, 9, 1, 5];
+        let single: SingleAppend = decode::prefix(&bytes).unwrap();
+        assert_eq!(single.append.body, [9][..]);
+        assert_eq!(single.repeat_age_ms, Some(5));
+        assert_eq!(postcard::to_vec(&single).unwrap(), bytes);
     }
 }

@@ -11,7 +11,7 @@ use crate::state::BoxError;
 /// the separator.
 ///
 /// [`StateError::new`] builds the message, and only the whole message is sent over the wire. [`StateError::cause`]
-/// extracts the cause by splitting at the separator, also in messages from nodes of an earlier release.
+/// extracts the cause by splitting at the separator.
 const BEFORE_CAUSE: &str = ": ";
 
 /// Failure of a command or a query. [`Self::outcome`] says whether a command may have been applied.
@@ -94,10 +94,9 @@ impl StateError {
             CallError::Revoked { .. } | CallError::Incompatible { .. } => {
                 Self::new(StateErrorKind::of_code(error.code()), name, error)
             }
-            CallError::Rejected(_) if error.code() == "unknown-method" => Self::unavailable(
-                name,
-                "the asked node runs no states, or a release without this call",
-            ),
+            CallError::Rejected(_) if error.code() == "unknown-method" => {
+                Self::unavailable(name, "the asked node runs no states, or still starts")
+            }
             _ => Self::unavailable(name, error),
         };
         error_of_state
@@ -195,7 +194,7 @@ pub(crate) enum StateErrorKind {
     Stopped,
     /// The node of the handle has stopped.
     NotRunning,
-    /// The command needs a version or a feature level that is not in use yet.
+    /// The command needs a version that is not in use yet.
     UpgradePending,
     /// The client's certificate does not grant access to the keys under `rivven/states/NAME/`.
     NotGranted,

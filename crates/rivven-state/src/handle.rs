@@ -130,7 +130,7 @@ impl<M: Messages> Replicated<M> {
 
     /// Like [`Self::propose`], but you may safely repeat the command after an unknown outcome. Another process may
     /// repeat it too, if its certificate has the same name. For 5 minutes after the first attempt, a command with the
-    /// same `key` is not applied again, and returns the first receipt. Needs feature level 8.
+    /// same `key` is not applied again, and returns the first receipt.
     ///
     /// # Errors
     /// Like [`Self::propose`]. `answer-lost` means that the command was applied and the replica no longer has its answer.

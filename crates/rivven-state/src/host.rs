@@ -20,7 +20,7 @@ use futures_util::{
 use rivven_cluster::{
     WeakCluster,
     raft::internal::{GroupControl as _, SnapshotRate},
-    services::{BackupPart, Service, ServiceBudget, ServiceNode, ServiceReport},
+    services::{BackupPart, FindingKind, Service, ServiceBudget, ServiceNode, ServiceReport},
 };
 use rivven_cluster_runtime::{
     bootstrap::{HostParts, Hosting as _},
@@ -31,7 +31,8 @@ use tokio::time::timeout;
 
 use self::{redirect::Redirect, replicas::Replicas, watches::Watches};
 use crate::{
-    local::{Clock, Common, Level},
+    findings::FINDINGS,
+    local::{Clock, Common},
     replica::{Declared, Replica},
 };
 
@@ -75,7 +76,6 @@ impl Host {
         let node = Arc::new(node);
         let common = Common {
             clock: Clock::new(&node),
-            level: Level::new(&node),
             node: Arc::clone(&node),
             states: states.len(),
         };
@@ -83,7 +83,6 @@ impl Host {
         let replicas = Arc::new(Replicas {
             all: states.into_iter().map(start).collect(),
             node: Arc::clone(&node),
-            level: common.level,
             watches: Watches::default(),
             redirect: Redirect::default(),
         });
@@ -100,6 +99,14 @@ impl Host {
 impl Service for Host {
     fn name(&self) -> &str {
         "rivven-state"
+    }
+
+    fn finding_kinds(&self) -> &'static [FindingKind] {
+        FINDINGS
+    }
+
+    fn is_required(&self) -> bool {
+        true
     }
 
     fn budget(&self) -> ServiceBudget {

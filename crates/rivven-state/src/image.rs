@@ -10,7 +10,7 @@ const PIECE_BYTES: usize = 256 << 10;
 const HEAD_BYTES: usize = 8;
 
 /// First byte of an encoded `Mark`: `SHORT_MARK` for the form without the field `migrated`, and `LONG_MARK` for the
-/// form with it. Release 0.1.3 reads only the short form.
+/// form with it. Programs store marks beside their data, where a hash may cover them, so a mark has only one encoding.
 const SHORT_MARK: u8 = 1;
 const LONG_MARK: u8 = 2;
 
@@ -23,9 +23,9 @@ const TRAILER_HASH: u8 = 2;
 /// Checksums of the sender's data, which may follow an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Trailer {
-    /// Sum that ignores the order of the bytes. Release 0.1.4 reads only this field.
+    /// Sum that ignores the order of the bytes. It precedes the hash, where 0.1.5 expects it.
     pub(crate) sum: [u8; 8],
-    /// Hash of the bytes in their order. Release 0.1.4 sends none.
+    /// Hash of the bytes in their order. `None` if the trailer ends before it.
     pub(crate) hash: Option<u64>,
 }
 

@@ -15,6 +15,7 @@
 mod builder;
 mod check;
 mod error;
+pub mod findings;
 mod group;
 mod handle;
 mod host;

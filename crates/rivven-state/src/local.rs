@@ -4,7 +4,6 @@ mod acknowledged;
 mod clock;
 mod effects;
 mod free_space;
-mod level;
 mod schedule;
 pub(crate) mod upgrade;
 
@@ -23,11 +22,11 @@ use rivven_cluster_metadata::states::StateRecord;
 use rivven_cluster_runtime::bootstrap::HostParts;
 use tokio::{sync::watch, time::Instant};
 
+pub(crate) use self::clock::Clock;
 use self::{acknowledged::Acknowledged, effects::Effects, free_space::FreeSpace};
-pub(crate) use self::{clock::Clock, level::Level};
 use crate::{
     queue::Queue,
-    wire::{AskOrigin, AskReport, DataOrigin, LastHash, Report, ReportRequest},
+    wire::{AskOrigin, AskReport, DataOrigin, Report, ReportRequest},
 };
 
 /// Name of the directory that holds one subdirectory for each state. It lies inside the node's data directory.
@@ -95,7 +94,6 @@ impl Progress {
 pub(crate) struct Common {
     pub(crate) node: Arc<HostParts>,
     pub(crate) clock: Arc<Clock>,
-    pub(crate) level: Arc<Level>,
     /// Number of states on the node.
     pub(crate) states: usize,
 }
@@ -107,7 +105,6 @@ pub(crate) struct Local {
     pub(crate) version: u32,
     pub(crate) node: Arc<HostParts>,
     pub(crate) clock: Arc<Clock>,
-    pub(crate) level: Arc<Level>,
     pub(crate) queue: Arc<Queue>,
     pub(crate) progress: watch::Sender<Progress>,
     /// Number (generation) of the Raft group that this process must create for the state; 0 if there is none. The
@@ -129,12 +126,7 @@ impl Local {
     }
 
     pub(crate) fn new(name: String, version: u32, common: Common) -> Self {
-        let Common {
-            node,
-            clock,
-            level,
-            states,
-        } = common;
+        let Common { node, clock, states } = common;
         let dir = node.context.config.data_dir.join(STATES_DIR).join(&name);
         Self {
             acknowledged: Acknowledged::new(dir.clone(), node.context.local.clone()),
@@ -145,7 +137,6 @@ impl Local {
             name,
             version,
             clock,
-            level,
             queue: Arc::new(Queue::new(node.router.admission().clone(), states)),
             node,
             progress: watch::Sender::default(),
@@ -215,18 +206,11 @@ impl Local {
 
     /// Asks `node` for two facts about its data: the node from which the data was copied, if any, and the last hash
     /// that was computed for an upgrade.
-    ///
-    /// A node of release 0.1.3 lacks this call. For such a node, the returned hash is `LastHash::Untold`.
     pub(crate) async fn ask_origin(&self, node: NodeId) -> Option<DataOrigin> {
         let context = &self.node.context;
         let ctx = CallCtx::timeout(REPORT_TIMEOUT + context.round_trip(node) * 4);
-        match context.transport.call::<AskOrigin>(node, &self.name, ctx).await {
-            Err(error) if error.code() == "unknown-method" => Some(DataOrigin {
-                copied_from: None,
-                last_hash: LastHash::Untold,
-            }),
-            origin => origin.ok().flatten(),
-        }
+        let origin = context.transport.call::<AskOrigin>(node, &self.name, ctx).await;
+        origin.ok().flatten()
     }
 
     /// Whether this program has a newer version of the state than the one that the cluster uses.

@@ -37,14 +37,14 @@ pub(crate) enum Entry {
     Commands { batch: Batch, lowest: u64 },
     /// Every replica hashes its state at this entry, so that the replicas can be compared.
     Compare,
-    /// Commands with their caller and their time. Needs feature level 8.
+    /// Commands with their caller and their time.
     Stamped {
         submission: Submission,
         lowest: u64,
         time_ms: u64,
     },
     /// Switches the state to `version`: the replicas apply their migrations up to that version. The entry is given one
-    /// command index, as if it were a command. Needs feature level 8.
+    /// command index, as if it were a command.
     NewVersion { version: u32, lowest: u64, time_ms: u64 },
 }
 
@@ -70,8 +70,7 @@ pub(crate) struct Snapshot {
     numbering: Numbering,
     /// The state's clock and its idempotency keys.
     ///
-    /// Release 0.1.3 cannot read a snapshot that has this field. The field is therefore left out of snapshots until the
-    /// first log entry with a timestamp is applied. From then on, it is encoded after `numbering`.
+    /// It is encoded after `numbering`, where a stored snapshot may lack it.
     timed: Timed,
 }
 
@@ -280,10 +279,7 @@ impl StateMachine for Sequencer {
 
     fn encode_snapshot(snapshot: &Snapshot, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&encode(&snapshot.numbering).map_err(io::Error::other)?)?;
-        if snapshot.timed.time_ms > 0 {
-            out.write_all(&encode(&snapshot.timed).map_err(io::Error::other)?)?;
-        }
-        Ok(())
+        out.write_all(&encode(&snapshot.timed).map_err(io::Error::other)?)
     }
 
     fn decode_snapshot(input: &mut dyn Read) -> io::Result<Snapshot> {
@@ -357,7 +353,6 @@ mod tests {
             assert!(again == At(batch.since + 1) || (again == Expired(last) && age >= PROPOSERS));
         }
         assert_eq!(numbering.last, last);
-        // Release 0.1.3 reads at most 1 MiB.
         assert!(2 * encode(&numbering).unwrap().len() < 1 << 20);
     }
 
@@ -436,7 +431,16 @@ mod tests {
         assert_eq!(encode(&new_version).unwrap(), [3, 2, 4, 9]);
         let mut bytes = Vec::new();
         Sequencer::encode_snapshot(&Snapshot::default(), &mut bytes).unwrap();
-        assert_eq!(bytes, [0, 0, 0]);
+        assert_eq!(
+            bytes,
+            [vec![0, 0, 0], encode(&Timed::default()).unwrap()].concat()
+        );
+    }
+
+    #[test]
+    fn a_stored_snapshot_may_end_before_the_time() {
+        let snapshot = Sequencer::decode_snapshot(&mut &[5, 0, 0][..]).unwrap();
+        assert_eq!((snapshot.numbering.last, snapshot.timed.time_ms), (5, 0));
     }
 
     #[test]

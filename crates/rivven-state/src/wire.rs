@@ -8,7 +8,7 @@ use rivven_cluster::{
     transport::{
         Transfer,
         admission::{Cost, Declaration},
-        identity::Roles,
+        identity::{Rights, Roles},
         methods,
     },
 };
@@ -70,7 +70,6 @@ methods! {
             Request::writes(Cost::READ);
     };
     /// Applies commands of any variant of `Commands`: a batch, commands with idempotency keys, or a single command.
-    /// Needs feature level 8.
     pub(crate) Submit = 0x0708, "state.submit", Client, REQUEST => REPLY,
         Request<Submission> => Result<Submitted, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::writes(Cost::WRITE);
@@ -146,6 +145,14 @@ impl<B> Request<B> {
         )
     }
 
+    /// Checks that a caller with `rights` may read the state, or write it.
+    pub(crate) fn check_grant(&self, rights: &Rights, is_write: bool) -> Result<(), StateError> {
+        if rights.allows_keys(&self.keys(), is_write) {
+            return Ok(());
+        }
+        Err(self.not_granted(if is_write { "write" } else { "read" }))
+    }
+
     /// Returns the key prefix that controls access to this state. A client may read or write the state only if it has
     /// the same permission for the keys with this prefix.
     fn keys(&self) -> String {
@@ -210,7 +217,7 @@ pub(crate) struct Request<T> {
     pub(crate) is_relayed: bool,
     pub(crate) body: T,
     /// Hashes of the message types that the caller has checked against its own. A replica with other types refuses the
-    /// request. Empty if the caller has no types, or is of a release before 0.1.5.
+    /// request. Empty if the caller has no types.
     #[serde(default, deserialize_with = "appended", skip_serializing_if = "Vec::is_empty")]
     pub(crate) types: Vec<u64>,
 }
@@ -421,7 +428,7 @@ pub(crate) enum LastHash {
     Missing,
     /// `state` is the hash of the data. `id` is the log index of the comparison for which the hash was computed.
     Known { id: u64, state: u64 },
-    /// The hash is unknown, because the data comes from a node of release 0.1.3. That release does not report the hash.
+    /// Counts as [`Self::Missing`]. A node of 0.1.5 reports it for data that it has copied from a node which told no origin.
     Untold,
 }
 

@@ -25,7 +25,7 @@ impl Group {
     /// has released them, or once its session has ended. The evicted process can join again after a restart.
     ///
     /// Returns whether the member has left within 7 s. Fails with [`GroupError::UnknownMember`] if there is no such
-    /// member, and with [`GroupError::NoCoordinator`] if the coordinator runs a release up to 0.1.3.
+    /// member.
     pub async fn evict(&self, name: &str) -> Result<bool, GroupError> {
         let deadline = Instant::now() + WAIT;
         let evicted = self.member(name).await?.ok_or(GroupError::UnknownMember)?.id;

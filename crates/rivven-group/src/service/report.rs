@@ -13,15 +13,20 @@ use std::{
 
 use rivven_cluster::{
     Consistency, PartitionManager, TopicId,
-    monitoring::{GroupStatus, ProblemKind},
-    services::{self, ServiceBudget, ServiceFinding, ServiceReport},
+    monitoring::GroupStatus,
+    services::{self, FindingKind, ServiceBudget, ServiceFinding, ServiceReport},
 };
 use rivven_types::internal::{ShellCommand, lock};
 use tokio::time::{Instant, sleep};
 
 use self::rows::{Row, Rows};
 use super::state::{IDLE, LAG, SUMMED_LAG, Service, pause_after_scan};
-use crate::{error::GroupError, groups::scan::GroupScan, types::PartitionId};
+use crate::{
+    error::GroupError,
+    findings::{FINDINGS, GROUP_STALLED, ITEMS_FAILING},
+    groups::scan::GroupScan,
+    types::PartitionId,
+};
 
 /// A group with members is reported as stalled if one of its offsets has not moved for this long while records are
 /// waiting.
@@ -69,6 +74,10 @@ struct Figures(Mutex<ServiceReport>);
 impl services::Service for Figures {
     fn name(&self) -> &str {
         "rivven-group"
+    }
+
+    fn finding_kinds(&self) -> &'static [FindingKind] {
+        FINDINGS
     }
 
     fn budget(&self) -> ServiceBudget {
@@ -130,11 +139,11 @@ pub(super) async fn run(service: Arc<Service>, partitions: PartitionManager) {
         report.built_in.limit();
         report
             .findings
-            .extend(stalled.map(|message| ServiceFinding::of(ProblemKind::GroupStalled, message)));
+            .extend(stalled.map(|message| ServiceFinding::of(GROUP_STALLED, message)));
         let failing = failing_items(&service);
         report
             .findings
-            .extend(failing.map(|message| ServiceFinding::of(ProblemKind::ItemsFailing, message)));
+            .extend(failing.map(|message| ServiceFinding::of(ITEMS_FAILING, message)));
         *lock(&figures.0) = report;
     }
 }

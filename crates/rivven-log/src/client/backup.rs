@@ -52,7 +52,7 @@ impl PartitionLog {
     /// `start` is the partition's first offset in the backup. If the log is empty, its start is moved to that offset.
     /// Batches that the log already has are skipped.
     ///
-    /// Needs feature level 8, the certificate of a node or an admin, and a topic with [`RESTORING_SETTING`](crate::RESTORING_SETTING).
+    /// Needs the certificate of a node or an admin, and a topic with [`RESTORING_SETTING`](crate::RESTORING_SETTING).
     ///
     /// # Errors
     /// [`LogError`], with the code `restore-conflict` if the batches do not continue the log. After any error, some of

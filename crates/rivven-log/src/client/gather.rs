@@ -26,7 +26,7 @@ use tokio::{
 
 use super::{
     repeat::{Attempts, append_alone},
-    route::{Failed, Link, UNKNOWN_METHOD},
+    route::{Failed, Link},
 };
 use crate::{
     LogError, Sequence,
@@ -54,10 +54,6 @@ const BATCHES_PER_CALL: usize = 64;
 
 /// Timeout of a call that carries several batches. After a timeout, each of these batches is retried separately.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Earlier releases do not support calls that carry several batches. After a node has refused such a call, the client
-/// sends batches to that node singly for this long.
-const EARLIER_RELEASE_PAUSE: Duration = Duration::from_secs(30);
 
 /// If a client has more unanswered batches than this, its partitions pause between batches. This many batches are
 /// enough to keep the nodes busy.
@@ -89,7 +85,6 @@ impl Default for Gather {
 struct Lane {
     waiting: VecDeque<Waiting>,
     calls: usize,
-    closed_until: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -163,6 +158,7 @@ impl Gather {
                 append_alone(link, &request, earlier, deadline).boxed().await
             }
         };
+        // A leader of 0.1.5 refuses attributes as invalid while the feature level is below 7.
         result.map_err(|failed| match failed.error {
             LogError::InvalidAppend if sequence.producer != 0 && has_attributes(&request.body) => Failed {
                 error: LogError::LevelNotFinalized,
@@ -181,9 +177,6 @@ impl Gather {
         let starts = {
             let mut lanes = self.lanes();
             let lane = lanes.entry(leader).or_default();
-            if lane.closed_until.is_some_and(|until| Instant::now() < until) {
-                return Gathered::NotDone;
-            }
             let link = Arc::clone(link);
             let request = request.clone();
             lane.waiting.push_back(Waiting {
@@ -205,7 +198,7 @@ impl Gather {
     async fn send_all(self: Arc<Self>, leader: NodeId) {
         while let Some(batches) = self.take(leader) {
             let tasks = batches.first().map(|first| first.link.requester.tasks());
-            let mut call = Arc::clone(&self).send(leader, batches).boxed();
+            let mut call = Self::send(batches).boxed();
             if let (Err(_), Some(tasks)) = (timeout(SLOW_CALL_AFTER, &mut call).await, tasks) {
                 tasks.spawn(call);
             }
@@ -234,27 +227,21 @@ impl Gather {
         Some(batches).filter(|batches| !batches.is_empty())
     }
 
-    async fn send(self: Arc<Self>, leader: NodeId, batches: Vec<Waiting>) {
+    async fn send(batches: Vec<Waiting>) {
         let Some(link) = batches.first().map(|first| Arc::clone(&first.link)) else {
             return;
         };
         let (requests, answers): (Vec<_>, Vec<_>) =
             batches.into_iter().map(|of| (of.request, of.answer)).unzip();
-        // Send all batches to the node that now leads the first batch's partition. That node may differ from `leader`.
-        // It refuses the batches of any partition that it does not lead.
+        // Send all batches to the node that now leads the first batch's partition. It refuses the batches of any
+        // partition that it does not lead.
         let results = match link
             .call_once::<AppendMany>(&requests, CallCtx::timeout(CALL_TIMEOUT))
             .await
         {
             Ok(results) => results,
             Err(error) if error.outcome() == Outcome::Unknown => Vec::new(),
-            Err(error) => {
-                if error.code() == UNKNOWN_METHOD {
-                    self.lanes().entry(leader).or_default().closed_until =
-                        Some(Instant::now() + EARLIER_RELEASE_PAUSE);
-                }
-                vec![Gathered::NotDone; answers.len()]
-            }
+            Err(_) => vec![Gathered::NotDone; answers.len()],
         };
         for (answer, result) in answers.into_iter().zip(results) {
             // The producer may have stopped waiting.

@@ -215,7 +215,7 @@ impl PartitionLog {
     /// Deletes the records below `offset` for all readers, and returns the new start of the log. Replicas free the
     /// space of whole segments at their next periodic upkeep.
     ///
-    /// Needs feature level 7. Every caller but a member or an admin needs a grant to write
+    /// Every caller but a member or an admin needs a grant to write
     /// `rivven/deleted-records/NAME/`, also a client that may use all other keys.
     ///
     /// # Errors
@@ -224,17 +224,8 @@ impl PartitionLog {
     pub async fn delete_before(&self, offset: u64) -> Result<u64, LogError> {
         let link = &self.link;
         let request = (self.link.target.clone(), offset);
-        match link
-            .call::<DeleteBefore, _>(&request, link.deadline())
-            .await
-            .map_err(Failed::into_deletion_error)
-        {
-            // `NotStored` has two possible causes: the leader stores no records at all, or it runs an earlier release
-            // without the method `DeleteBefore`. A call of `offsets` tells them apart. If that call succeeds, the cause
-            // is the earlier release, which is reported as `LevelNotFinalized`.
-            Err(LogError::NotStored) => self.offsets().await.and(Err(LogError::LevelNotFinalized)),
-            result => result,
-        }
+        let deleted = link.call::<DeleteBefore, _>(&request, link.deadline()).await;
+        deleted.map_err(Failed::into_deletion_error)
     }
 
     /// Range of the offsets of the committed records. It starts at the first record that retention has kept, and ends

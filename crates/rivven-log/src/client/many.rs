@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     handle::PartitionLog,
     reader::{self, Fetched, MAX_WAIT, POLL_INTERVAL},
-    route::{Link, UNKNOWN_METHOD},
+    route::Link,
 };
 use crate::{
     LogError,
@@ -76,9 +76,8 @@ struct Entry {
 struct Shared {
     leader: NodeId,
     parts: Vec<Ticket>,
-    /// Pending response to the call. If the call fails, the reader falls back to one call per partition. `Err` holds
-    /// the long-poll wait to use for those calls.
-    answer: BoxFuture<'static, Result<ReadManyResponse, Duration>>,
+    /// Pending response to the call. `None` if the call has failed; each partition is then read in a call of its own.
+    answer: BoxFuture<'static, Option<ReadManyResponse>>,
 }
 
 impl Reader {
@@ -156,9 +155,7 @@ impl Reader {
         self.idle.clear();
         for (leader, mut parts) in by_leader {
             let Some(leader) = leader else {
-                parts
-                    .into_iter()
-                    .for_each(|ticket| self.read_singly(ticket, POLL_INTERVAL));
+                parts.into_iter().for_each(|ticket| self.read_singly(ticket));
                 continue;
             };
             let fits = |call: &Shared| call.leader == leader && call.parts.len() + parts.len() <= MAX_PIECES;
@@ -194,13 +191,7 @@ impl Reader {
             if answer.as_ref().is_ok_and(Vec::is_empty) && sent.elapsed() < MAX_WAIT / 2 {
                 sleep(POLL_INTERVAL).await;
             }
-            answer.map_err(|error| {
-                if error.code() == UNKNOWN_METHOD {
-                    MAX_WAIT
-                } else {
-                    POLL_INTERVAL
-                }
-            })
+            answer.ok()
         };
         Some(Shared {
             leader,
@@ -211,14 +202,14 @@ impl Reader {
 
     /// Reads one partition in a call of its own. Unlike a multi-partition read, this call follows leader changes,
     /// returns detailed errors, and checks for a truncation.
-    fn read_singly(&mut self, ticket: Ticket, wait: Duration) {
+    fn read_singly(&mut self, ticket: Ticket) {
         if let Some(Entry { link, position, .. }) = self.entry(ticket) {
             let link = Arc::clone(link);
             let position = *position;
             let read = async move {
                 (
                     ticket,
-                    reader::read_after(&link, position, SINGLE_BYTES, wait).await,
+                    reader::read_after(&link, position, SINGLE_BYTES, POLL_INTERVAL).await,
                 )
             };
             self.single.push(read.boxed());
@@ -238,11 +229,8 @@ impl Reader {
                     self.shared.push(call);
                     continue;
                 }
-                Poll::Ready(Ok(answers)) => self.handle(&call.parts, answers),
-                Poll::Ready(Err(wait)) => call
-                    .parts
-                    .into_iter()
-                    .for_each(|ticket| self.read_singly(ticket, wait)),
+                Poll::Ready(Some(answers)) => self.handle(&call.parts, answers),
+                Poll::Ready(None) => call.parts.into_iter().for_each(|ticket| self.read_singly(ticket)),
             }
             poll = Poll::Ready(());
         }
@@ -271,7 +259,7 @@ impl Reader {
                 .filter(continues)
             {
                 Some(fetched) => self.ready.push_back((ticket, Ok(fetched))),
-                None => self.read_singly(ticket, POLL_INTERVAL),
+                None => self.read_singly(ticket),
             }
         }
         self.idle

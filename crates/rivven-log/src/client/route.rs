@@ -39,7 +39,7 @@ const START_GRACE: Duration = Duration::from_secs(2);
 const REPLACED_GRACE: Duration = Duration::from_millis(100);
 
 /// Code of the rejection by a node without a method.
-pub(super) const UNKNOWN_METHOD: &str = "unknown-method";
+const UNKNOWN_METHOD: &str = "unknown-method";
 
 /// Number of partitions of the topic `id`, as far as this process knows.
 pub(super) async fn partition_count(

@@ -9,7 +9,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_cluster::transport::Router;
+use rivven_cluster::transport::{CallCtx, Router};
 use rivven_types::internal::lock;
 
 use super::{
@@ -80,12 +80,8 @@ impl Node {
                 .partition_of(topic, partition)?
                 .leader()?;
             let offer = (key, epoch, after, batches);
-            match self
-                .call_unless_earlier::<Offer>(leader, &offer, TIMEOUT)
-                .await
-                .ok()?
-                .flatten()
-            {
+            let ctx = CallCtx::timeout(TIMEOUT);
+            match self.cluster.call::<Offer>(leader, &offer, ctx).await.ok()? {
                 Some(end) if end.offset > after.offset => after = end,
                 Some(_) | None => break,
             }

@@ -8,7 +8,7 @@ use std::{io, ops::Range, sync::Arc, time::Duration};
 use rivven_cluster::{
     LeaderEpoch, NodeId,
     topics::{NodeStatus, PartitionMap},
-    transport::{CallError, Router},
+    transport::{CallCtx, CallError, Router},
 };
 use rivven_types::internal::lock;
 use tokio::time::{Instant, sleep};
@@ -120,12 +120,10 @@ impl Node {
         drop(map);
         let mut offset = 0;
         loop {
-            match self
-                .call_unless_earlier::<Verify>(leader, &(key, offset), VERIFY_TIMEOUT)
-                .await
-            {
-                Ok(Some(Verified::Until(next))) if next > offset => offset = next,
-                Ok(verified) => return verified.is_none_or(|verified| verified == Verified::Intact),
+            let ctx = CallCtx::timeout(VERIFY_TIMEOUT);
+            match self.cluster.call::<Verify>(leader, &(key, offset), ctx).await {
+                Ok(Verified::Until(next)) if next > offset => offset = next,
+                Ok(verified) => return verified == Verified::Intact,
                 Err(_) => return false,
             }
         }
@@ -206,14 +204,9 @@ impl Node {
     /// Returns `false` if no other replica has those batches. Returns an error if the damage can be repaired only by
     /// copying the whole replica.
     async fn patch(self: &Arc<Self>, replica: &Arc<Replica>, hole: &Range<u64>) -> Option<io::Result<bool>> {
-        let mut result = Ok(false);
         for peer in self.other_replicas(replica.key) {
             let batches = match self.fetch_edge(peer, replica.key, hole).await {
-                Ok(Some(batches)) if !batches.is_empty() => batches,
-                Ok(None) => {
-                    result = Err(io::Error::other(format!("node {peer} runs an earlier release")));
-                    continue;
-                }
+                Ok(batches) if !batches.is_empty() => batches,
                 Ok(_) | Err(_) => continue,
             };
             let start = batches.first()?.offset().max(hole.start);
@@ -251,19 +244,14 @@ impl Node {
                 Err(error) => return Some(Err(error)),
             }
         }
-        Some(result)
+        Some(Ok(false))
     }
 
     /// Fetches from `peer` the batches at the beginning of the damaged range `hole`. If `peer` lacks those batches,
-    /// fetches the batches at the end of the range instead. Returns `None` if `peer` runs an earlier release.
-    async fn fetch_edge(
-        &self,
-        peer: NodeId,
-        key: Key,
-        hole: &Range<u64>,
-    ) -> Result<Option<Vec<Batch>>, CallError> {
+    /// fetches the batches at the end of the range instead.
+    async fn fetch_edge(&self, peer: NodeId, key: Key, hole: &Range<u64>) -> Result<Vec<Batch>, CallError> {
         let first = self.fetch(peer, key, hole).await?;
-        if !first.as_ref().is_some_and(Vec::is_empty) {
+        if !first.is_empty() {
             return Ok(first);
         }
         // The peer's copy is damaged at this offset too, and we do not know where its damage ends. Fetch backwards from
@@ -271,10 +259,7 @@ impl Node {
         let mut last = Vec::new();
         let mut from = hole.end - 1;
         while from > hole.start {
-            let batches = self
-                .fetch(peer, key, &(from..hole.end))
-                .await?
-                .unwrap_or_default();
+            let batches = self.fetch(peer, key, &(from..hole.end)).await?;
             match batches.first().zip(batches.last()) {
                 Some((first, end)) if first.offset() <= from && end.end() >= hole.end => {
                     from = first.offset().saturating_sub(hole.end - first.offset());
@@ -283,27 +268,17 @@ impl Node {
             }
             last = batches;
         }
-        Ok(Some(last))
+        Ok(last)
     }
 
-    /// Fetches batches from `peer`, starting at the beginning of the damaged range `hole`. Returns `None` if `peer`
-    /// runs an earlier release.
-    async fn fetch(
-        &self,
-        peer: NodeId,
-        key: Key,
-        hole: &Range<u64>,
-    ) -> Result<Option<Vec<Batch>>, CallError> {
+    /// Fetches batches from `peer`, starting at the beginning of the damaged range `hole`.
+    async fn fetch(&self, peer: NodeId, key: Key, hole: &Range<u64>) -> Result<Vec<Batch>, CallError> {
         let mut batches = Vec::new();
         let mut offset = hole.start;
         let mut bytes = 0;
         while offset < hole.end && bytes < PATCH_BYTES {
-            let Some(more) = self
-                .call_unless_earlier::<Fetch>(peer, &(key, offset), FETCH_TIMEOUT)
-                .await?
-            else {
-                return Ok(None);
-            };
+            let ctx = CallCtx::timeout(FETCH_TIMEOUT);
+            let more = self.cluster.call::<Fetch>(peer, &(key, offset), ctx).await?;
             match more.last() {
                 Some(last) if last.end() > offset => offset = last.end(),
                 Some(_) | None => break,
@@ -311,7 +286,7 @@ impl Node {
             bytes += more.iter().map(|batch| batch.bytes().len()).sum::<usize>();
             batches.extend(more);
         }
-        Ok(Some(batches))
+        Ok(batches)
     }
 
     /// Answers a [`Fetch`] call from another replica that is repairing itself.

@@ -9,7 +9,6 @@ use std::{io, ops::Range, sync::Arc, time::Duration};
 use rivven_cluster::{
     LeaderEpoch, NodeId,
     advice::{Action, ActionKind},
-    monitoring::ProblemKind,
     topics::{Partition, PartitionMap},
     transport::{CallCtx, Router},
 };
@@ -23,6 +22,7 @@ use super::{
 };
 use crate::{
     SetAside,
+    findings::DATA_SET_ASIDE,
     protocol::{Piece, Storage, Summary},
     set_aside::Origin,
     store::Key,
@@ -342,7 +342,7 @@ impl Node {
             Advice::new(message, [replay])
         });
         let advice = advice.or_else(|| self.unknown_partitions());
-        self.service.note(ProblemKind::DataSetAside, advice);
+        self.service.note(DATA_SET_ASIDE, advice);
     }
 
     /// Returns advice for the operator if the store holds records of a partition that does not exist in the cluster.

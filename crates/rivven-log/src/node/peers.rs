@@ -109,7 +109,7 @@ fn live_piece(node: &Arc<Node>, due: &Due) -> Option<Addressed> {
                 true => leading.recent(after.offset, LIVE_BYTES)?,
                 false => Vec::new(),
             };
-            if let Some(last) = batches.last().filter(|_| node.has_level()) {
+            if let Some(last) = batches.last() {
                 leading.core.stream(due.to, last.end());
             }
             Some(Content::Batches { after, batches })

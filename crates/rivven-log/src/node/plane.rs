@@ -208,7 +208,7 @@ impl DataPlane for Log {
         adoption::serve(&cluster.router(), node);
         holes::serve(&cluster.router(), node);
         overruled::serve(&cluster.router(), node);
-        // Register these methods last. Other nodes take them as proof that the methods above are served too.
+        // Register these methods last. Nodes of 0.1.5 take them as proof that the methods above are served too.
         serve::register(&cluster.router(), node);
         node.tasks
             .spawn_loop("records-holes", holes::run(Arc::clone(node)));
@@ -220,8 +220,6 @@ impl DataPlane for Log {
             .spawn_loop("records-upkeep", upkeep::run(Arc::clone(node)));
         node.tasks
             .spawn_loop("records-flush", rounds::flush(Arc::clone(node)));
-        node.tasks
-            .spawn_essential("records-level", upkeep::await_level(Arc::clone(node)));
         node.tasks
             .spawn_essential("records-scrub", scrub::run(Arc::clone(node)));
     }

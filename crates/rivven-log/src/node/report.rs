@@ -18,7 +18,7 @@ use super::{
     vain_deletions::Baseline,
     warning::{Forecast, TopicSize},
 };
-use crate::store::Key;
+use crate::{findings::RETENTION_IGNORED, store::Key};
 
 /// Content of the last report.
 #[derive(Default)]
@@ -80,10 +80,7 @@ impl Report {
         });
         let service = &node.service;
         service.note(ProblemKind::StoreNearlyFull, warning);
-        service.note(
-            ProblemKind::RetentionIgnored,
-            ignored.map(|message| Advice::new(message, [])),
-        );
+        service.note(RETENTION_IGNORED, ignored.map(|message| Advice::new(message, [])));
         service.set_usage(
             Some(capacity.comfortable_bytes()).filter(|bytes| *bytes < u64::MAX),
             synced,

@@ -60,7 +60,7 @@ pub(super) fn schedule(node: &Arc<Node>, replica: &Arc<Replica>) {
     if replica.is_scheduled.swap(true, Ordering::AcqRel) {
         return;
     }
-    if !(node.has_level() && node.replicas.store.shares_syncs()) {
+    if !node.replicas.store.shares_syncs() {
         node.tasks.spawn_essential(
             "records-write",
             alone(Arc::clone(node), Arc::clone(replica), false),

@@ -16,7 +16,7 @@ use rivven_types::internal::lock;
 use tokio::time::timeout;
 
 use self::led::{Led, NEW_LEADER_TIMEOUT, Stop, respond};
-use super::{state::Node, waiting_reads::WaitingReads};
+use super::state::Node;
 use crate::{
     error::Refusal,
     wire::{
@@ -26,14 +26,14 @@ use crate::{
 
 pub(super) fn register(router: &Router, node: &Arc<Node>) {
     let appender = Arc::clone(node);
-    router.register_with_rights::<AppendMany, _, _>(move |_, rights, requests| {
+    router.register::<AppendMany, _, _>(move |caller, requests| {
         let node = Arc::clone(&appender);
-        async move { Ok(appends::append_many(&node, &rights, requests).await) }
+        async move { Ok(appends::append_many(&node, &caller.rights, requests).await) }
     });
     let reader = Arc::clone(node);
-    router.register_with_rights::<ReadMany, _, _>(move |_, rights, request| {
+    router.register::<ReadMany, _, _>(move |caller, request| {
         let node = Arc::clone(&reader);
-        async move { Ok(reads::read_many(&node, &rights, request).await) }
+        async move { Ok(reads::read_many(&node, &caller.rights, request).await) }
     });
     router.serve(DeleteBefore, node, async |node, (target, offset)| {
         respond(delete_before(&node, target, offset).await)
@@ -44,17 +44,8 @@ pub(super) fn register(router: &Router, node: &Arc<Node>) {
     router.serve(Append, node, async |node, request| {
         respond(appends::single_append(&node, request).await)
     });
-    let reader = Arc::clone(node);
-    let waiting = Arc::<WaitingReads>::default();
-    router.register::<Read, _, _>(move |caller, mut request| {
-        let node = Arc::clone(&reader);
-        let peer = caller.peer;
-        let is_remote = peer.node != node.cluster.me().node;
-        let wait = is_remote.then(|| waiting.admit(&peer, &mut request.wait_ms));
-        async move {
-            let _wait = wait;
-            respond(reads::read(&node, request).await)
-        }
+    router.serve(Read, node, async |node, request| {
+        respond(reads::read(&node, request).await)
     });
     router.serve(KnowsDirectory, node, async |node, (target, directories)| {
         let map = node.partitions.assignments();
@@ -75,9 +66,6 @@ pub(super) fn register(router: &Router, node: &Arc<Node>) {
 async fn delete_before(node: &Arc<Node>, target: Target, offset: u64) -> Result<u64, Stop> {
     let topic = target.topic.clone();
     let mut led = Led::find(node, &target)?;
-    if !Box::pin(node.confirm_level()).await? {
-        return Err(Refusal::LevelNotFinalized.into());
-    }
     let available = deletable(&mut led, offset).await?;
     if offset > available.end {
         return Err(Refusal::OffsetOutOfRange { offset, available }.into());

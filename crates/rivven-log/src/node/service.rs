@@ -16,12 +16,15 @@ use std::{
 use rivven_cluster::{
     TopicId,
     advice::Action,
-    monitoring::{ProblemKind, StoreStatus, TopicStatus},
-    services::{BuiltInRows, Service, ServiceBudget, ServiceFinding, ServiceReport, ServiceSurvey},
+    monitoring::{StoreStatus, TopicStatus},
+    services::{
+        BuiltInRows, FindingKind, Service, ServiceBudget, ServiceFinding, ServiceReport, ServiceSurvey,
+    },
 };
 use tokio::time::Instant;
 
 use self::traffic::{Stored, Traffic};
+use crate::findings::FINDINGS;
 
 /// Advice to the operator about a problem: a message with its cause and remedy, and the actions that carry out the
 /// remedy.
@@ -106,7 +109,8 @@ impl Records {
     }
 
     /// Reports the problem `kind`. If `advice` is `None`, clears that problem.
-    pub(super) fn note(&self, kind: ProblemKind, advice: Option<Advice>) {
+    pub(super) fn note(&self, kind: impl Into<FindingKind>, advice: Option<Advice>) {
+        let kind = kind.into();
         let finding = advice.map(|advice| {
             let mut finding = ServiceFinding::of(kind, advice.message);
             finding.command = advice.command;
@@ -114,8 +118,8 @@ impl Records {
             finding
         });
         self.with(|reported| match finding {
-            Some(finding) => reported.findings.insert(kind.code(), finding),
-            None => reported.findings.remove(kind.code()),
+            Some(finding) => reported.findings.insert(kind.code, finding),
+            None => reported.findings.remove(kind.code),
         });
     }
 
@@ -127,6 +131,14 @@ impl Records {
 impl Service for Records {
     fn name(&self) -> &str {
         "rivven-log"
+    }
+
+    fn finding_kinds(&self) -> &'static [FindingKind] {
+        FINDINGS
+    }
+
+    fn stores_records(&self) -> bool {
+        true
     }
 
     fn budget(&self) -> ServiceBudget {

@@ -12,8 +12,8 @@ use std::{
 };
 
 use rivven_cluster::{
-    Consistency, Kv, Lapsed, Lead, LeaderEpoch, NodeId, PartitionManager, Position, TopicId, WeakCluster,
-    duties::Start, raft::storage::DiskReserve, transport::TaskGroup,
+    Kv, Lead, LeaderEpoch, NodeId, PartitionManager, Position, TopicId, WeakCluster, duties::Start,
+    raft::storage::DiskReserve, transport::TaskGroup,
 };
 use rivven_types::internal::lock;
 use tokio::{
@@ -33,7 +33,6 @@ use crate::{
         Accepted, Answer, Leader, Order, PRODUCER_EXPIRY, Piece, Proposal, Storage, Summary, Watermark,
     },
     store::Key,
-    wire::LEVEL,
 };
 
 /// Maximum bytes of uncommitted appends on a node. Further appends wait.
@@ -133,8 +132,6 @@ pub(super) struct Node {
     pub(super) service: Arc<Records>,
     pub(super) partitions: PartitionManager,
     pub(super) kv: Kv,
-    /// Whether [`LEVEL`] is known to be finalised.
-    has_level: AtomicBool,
     pub(super) tasks: TaskGroup,
     pub(super) uncommitted: Arc<Semaphore>,
     pub(super) arrivals: Arrivals,
@@ -270,7 +267,6 @@ impl Node {
             options,
             partitions: cluster.upgrade()?.partitions(),
             kv: cluster.upgrade()?.kv(),
-            has_level: AtomicBool::new(false),
             tasks: cluster.tasks(),
             cluster: cluster.clone(),
             service: Arc::default(),
@@ -295,31 +291,6 @@ impl Node {
             early_upkeep: Notify::new(),
             last_early_upkeep: Mutex::default(),
         })
-    }
-
-    /// Whether [`LEVEL`] was finalised at the last [`Self::check_level`].
-    pub(super) fn has_level(&self) -> bool {
-        self.has_level.load(Ordering::Relaxed)
-    }
-
-    pub(super) async fn check_level(&self) -> bool {
-        if !self.has_level()
-            && let Some(cluster) = self.cluster.upgrade()
-            && cluster.has_feature_level(LEVEL).await
-        {
-            self.has_level.store(true, Ordering::Relaxed);
-        }
-        self.has_level()
-    }
-
-    /// Whether [`LEVEL`] was finalised before this call, also if this node has not applied that yet.
-    pub(super) async fn confirm_level(&self) -> Result<bool, Lapsed> {
-        if !self.check_level().await {
-            // A linearizable read of any key waits until this node has applied all acknowledged changes.
-            let read = self.kv.get("rivven/", Consistency::Linearizable).await;
-            read.map_err(|_| Lapsed::Unconfirmed)?;
-        }
-        Ok(self.check_level().await)
     }
 
     /// Begins an upkeep after the first refusal for lack of room. It reports the cause, and saves the watermarks: after a

@@ -10,7 +10,7 @@ use rivven_cluster::Position;
 use rivven_types::internal::lock;
 use tokio::{
     task::JoinHandle,
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout},
 };
 
 use super::{
@@ -50,9 +50,6 @@ const REVIEWS_PER_EXPIRY: u64 = 48;
 /// Most replicas that look for expired producers in one upkeep. Each of them may need a checkpoint.
 const MAX_PRODUCER_REVIEWS: usize = 1_024;
 
-/// Interval at which the feature level is checked until it is finalised.
-const LEVEL_INTERVAL: Duration = Duration::from_millis(200);
-
 /// Background check of the whole store. A check is never cancelled, and at most one runs at a time, because each check
 /// occupies a thread while the disk hangs.
 #[derive(Default)]
@@ -65,12 +62,6 @@ impl Review {
             let running = self.0.insert(node.tasks.spawn_essential("records-check", check));
             drop(timeout(node.options.stall_limit, running).await);
         }
-    }
-}
-
-pub(super) async fn await_level(node: Arc<Node>) {
-    while !node.check_level().await {
-        sleep(LEVEL_INTERVAL).await;
     }
 }
 

@@ -276,7 +276,7 @@ impl Leader {
     }
 
     /// Pipelines replication to an in-sync follower: the next piece may begin at `end`, before the piece that was just
-    /// ordered is answered. `end` is the end of the ordered piece. Followers of release 0.1.2 would refuse such pieces.
+    /// ordered is answered. `end` is the end of the ordered piece.
     pub(crate) fn stream(&mut self, to: Start, end: u64) {
         if let Some(follower) = self.followers.get_mut(&to)
             && let (Link::Sent(sent), Standing::InSync) = (follower.link, follower.standing)

@@ -68,7 +68,7 @@ struct ProducerEnd {
     id: u64,
 }
 
-/// Times of the producers, stored at the end of a checkpoint. Releases up to 0.1.3 neither write nor read them.
+/// Times of the producers, stored at the end of a checkpoint. A checkpoint of a release up to 0.1.3 lacks them.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ProducerTimes {
     forgotten_ms: Option<u64>,

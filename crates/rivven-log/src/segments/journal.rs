@@ -24,7 +24,7 @@ pub(crate) use self::replay::journaled;
 use self::{file::Entry, replay::Replayed, tails::Tails, writer::Writer};
 use super::{
     dir::{self, Root},
-    format::Format,
+    format,
     frame::Prefix,
     log::{Log, end_after},
     reserve::reserved,
@@ -49,7 +49,6 @@ pub(super) type Files = RwLock<Option<Log>>;
 #[derive(Debug)]
 pub(super) struct Journal {
     root: Arc<Root>,
-    pub(super) format: Format,
     flushing: Mutex<Flushing>,
     /// Writer of the journal files, which is locked during a commit. The callers that wait for this lock all share the
     /// next commit.
@@ -84,14 +83,13 @@ impl Journal {
     /// Opens and replays the journal of a store. If damage to the journal may have cost a replica its last records,
     /// marks that replica as incomplete.
     pub(super) fn open(root: Arc<Root>, salt: u64) -> io::Result<Self> {
-        let format = Format::open(Arc::clone(&root))?;
+        format::check(&root)?;
         let Replayed {
             ends,
             mut tails,
             mut lost_batches,
             has_lost_bytes,
         } = root.write_essential(|| Replayed::recover(root.path()))?;
-        format.upgrade_if(|| !ends.is_empty())?;
         lost_batches
             .retain(|key, end| State::peek(&root.path_of(*key)).is_none_or(|state| state.end.offset < *end));
         let mut writer = Writer::new(file::dir_in(root.path()), ends, salt);
@@ -117,7 +115,6 @@ impl Journal {
         };
         let journal = Self {
             root,
-            format,
             flushing: Mutex::new(flushing),
             writer: Mutex::new(writer),
             tails: Mutex::new(tails),
@@ -187,11 +184,10 @@ impl Journal {
 
     /// Adds batches to the next commit. If the memory limit is reached or the disk is nearly full, adds nothing and
     /// returns `false`.
-    pub(super) fn append(&self, key: Key, batches: &[Batch]) -> io::Result<bool> {
+    pub(super) fn append(&self, key: Key, batches: &[Batch]) -> bool {
         if !self.has_room.load(Relaxed) {
-            return Ok(false);
+            return false;
         }
-        self.format.upgrade_if(|| true)?;
         let mut tails = lock(&self.tails);
         let fits = tails.bytes < self.max_bytes.load(Relaxed);
         if fits {
@@ -199,7 +195,7 @@ impl Journal {
                 .iter()
                 .for_each(|batch| tails.stage(Entry::of_batch(key, batch.clone())));
         }
-        Ok(fits)
+        fits
     }
 
     /// Durably invalidates all journal entries of a replica. Call it before other batches are written at the same

@@ -69,9 +69,6 @@ impl Replica {
     }
 
     fn append_to_segments(&mut self, batches: &[Batch]) -> io::Result<()> {
-        self.journal
-            .format
-            .upgrade_if(|| batches.iter().any(Batch::has_attributes))?;
         self.is_unsynced.store(true, Relaxed);
         self.change(|log, journal, key| {
             journal.flush(key, log)?;
@@ -117,7 +114,7 @@ impl StoredLog for Replica {
         // Sync the segments first. Otherwise a power cut could leave a gap between the segments and the batches in the
         // journal.
         self.sync_segments()?;
-        if !self.journal.append(self.key, batches)? {
+        if !self.journal.append(self.key, batches) {
             return self.append_to_segments(batches);
         }
         (self.offsets.end, self.size) = (end, self.size + Prefix::size_of(batches));

@@ -166,7 +166,7 @@ fn damaged_format_in_the_empty_store_of_a_node_is_replaced() {
     disk::replace(&disk.path().join("owner.json"), b"{}", 0o600).unwrap();
     disk::replace(&path, b"rivven-lo", 0o600).unwrap();
     SegmentStore::open(disk.path()).unwrap();
-    assert_eq!(disk::read(&path, 100).unwrap(), b"rivven-log 1\n");
+    assert_eq!(disk::read(&path, 100).unwrap(), b"rivven-log 2\n");
 }
 
 /// A store that does not open stops its node, and so the keys and locks too. Only single replicas may fail.

@@ -154,7 +154,6 @@ fn any_file_has(path: &Path, text: &str) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_deleted_record_leaves_the_files_of_every_node() {
     let rig = LogNodes::plain(3).await;
-    rig.wait_for_level(7).await;
     let log = rig.create(&[]).await;
     log.append("CUSTOMER").await.unwrap();
     append(&log, 1..21).await;

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rivven_cluster::{
-    Client, ClientConfig, Outcome, Position, TopicId, TopicSpec,
-    identity::{self, KeyGrant, KeyGrants, Label, Roles, SanTemplate},
-    transport::{CallCtx, methods},
+    Client, ClientConfig, Outcome, Position, TopicSpec,
+    identity::{self, KeyGrant, KeyGrants, Label, SanTemplate},
 };
 use rivven_log::{LogClient, LogError, MAX_RECORD_BYTES, PartitionLog, Reader, RestoredEpochs, Sequence};
 use tokio::time::{sleep, timeout};
@@ -144,28 +143,6 @@ async fn idle_readers_on_a_node_leave_slots_for_its_replication() {
         _ = join_all(readers.iter().map(|log| log.read(0, 0, TIMEOUT))) => panic!("the readers have ended"),
         () = write_beside_readers(&rig, &log) => {}
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn idle_readers_of_an_earlier_release_leave_slots_too() {
-    /// Topic, topic id, partition, offset, bytes, and milliseconds to wait.
-    type Request = (String, TopicId, u32, Option<u64>, u32, u32);
-    methods! {
-        /// The read without a limit at the caller. Returns the start and the end.
-        Read = 0x0501, "log.read", Client, 1 << 10 => 1 << 20, Request => Result<(u64, Option<u64>), ()>, Roles::ANY;
-    }
-    let rig = LogNodes::start(1).await;
-    let log = rig.create(&[]).await;
-    assert_eq!(log.offsets().await.unwrap(), 0..0);
-    let request = ("log".to_owned(), log.topic_id(), 0, Some(0), 0, 50_000);
-    let follow = async |_| {
-        let read = || {
-            rig.client
-                .call_leader::<Read>("log", 0, &request, CallCtx::timeout(TIMEOUT))
-        };
-        while read().await.unwrap().unwrap().1 != Some(1) {}
-    };
-    tokio::join!(join_all((0..400).map(follow)), write_beside_readers(&rig, &log));
 }
 
 /// Writes a key and a record, in less time than an idle read waits at the leader.

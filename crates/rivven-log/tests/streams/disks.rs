@@ -140,7 +140,6 @@ async fn full_disks_refuse_appends_and_lose_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_deletes_records_although_its_full_follower_cannot_catch_up() {
     let mut rig = LogNodes::start(3).await;
-    rig.wait_for_level(7).await;
     let log = rig.create(&[]).await;
     append(&log, 0..10).await;
     let [first, leader, full] = rig.whole(10).await;
@@ -169,7 +168,6 @@ async fn a_new_leader_deletes_records_although_its_full_follower_cannot_catch_up
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_at_its_limit_refuses_appends_and_deletes_nothing() {
     let rig = LogNodes::start_with(3, |options| options.max_bytes = Some(2_000_000)).await;
-    rig.wait_for_level(7).await;
     let log = rig.create(&[]).await;
     append(&log, 0..200).await;
     let error = log.append("refused").await.unwrap_err();
@@ -190,7 +188,6 @@ async fn a_store_at_its_limit_refuses_appends_and_deletes_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_counts_against_the_limit_while_it_waits_for_its_sync() {
     let rig = LogNodes::start_with(3, |options| options.max_bytes = Some(200_000)).await;
-    rig.wait_for_level(7).await;
     let log = rig.create(&[]).await;
     append(&log, 0..10).await;
     rig.whole(10).await;
@@ -272,7 +269,6 @@ async fn a_refusal_by_a_quota_is_reported_for_three_upkeeps_although_the_disk_ha
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_follower_keeps_its_replica_if_no_other_node_can_take_it() {
     let rig = LogNodes::start(3).await;
-    rig.wait_for_level(7).await;
     let log = rig.create(&[]).await;
     append(&log, 0..10).await;
     let [_, _, full] = rig.whole(10).await;

@@ -57,14 +57,13 @@ async fn a_replica_is_truncated_although_the_record_before_the_cut_is_damaged() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_serves_no_log_yet_is_not_taken_for_an_earlier_release() {
+async fn damage_fails_no_replica_while_a_node_serves_no_log_yet() {
     let mut rig = LogNodes::plain(3).await;
     append(&rig.create(&[]).await, 0..100).await;
     let [leader, follower, starting] = rig.whole(100).await;
     rig.stop(starting).await;
     let starting = Cluster::start(rig.config(starting)).await.unwrap();
     starting.wait_ready(crate::nodes::TIMEOUT).await.unwrap();
-    // Beside an earlier release, which cannot supply single batches, damage fails a replica.
     [leader, follower]
         .iter()
         .for_each(|node| flip_a_bit(&rig.segments(*node)[1]));
@@ -72,7 +71,7 @@ async fn a_node_that_serves_no_log_yet_is_not_taken_for_an_earlier_release() {
     let is_reported = || {
         problems()
             .into_iter()
-            .find(|problem| ["plane-impaired", "replica-failed"].contains(&problem.code))
+            .find(|problem| ["plane-impaired", "replica-failed"].contains(&problem.code.as_str()))
     };
     assert_eq!(
         until("the damage is reported", is_reported).await.code,

@@ -9,7 +9,6 @@ use std::{
 use rivven_cluster::{
     ClusterConfig, HealthState, NodeId, TopicSpec,
     membership::{MemberChange, MemberOptions},
-    monitoring::ProblemKind,
     offline,
 };
 use rivven_log::{LogClient, PartitionLog, SetAside};
@@ -162,7 +161,7 @@ async fn records_that_return_after_their_loss_was_accepted_are_set_aside_and_can
     rig.boot(3).await;
     rig.whole(1).await;
     let message = until("the file is named", || {
-        rig.problem(ProblemKind::DataSetAside.code())
+        rig.problem(rivven_log::findings::DATA_SET_ASIDE.code)
     })
     .await;
     assert!(message.contains("offsets 0 to 29 of log/0"), "{message}");

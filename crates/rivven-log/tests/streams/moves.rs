@@ -136,7 +136,6 @@ async fn retention_shortens_every_replica_and_a_returning_one_skips_what_is_gone
 
 /// Appends 20 records, of which one follower has room for only 10. Returns the log and that follower.
 async fn fill_the_disk_of_a_follower(rig: &LogNodes, rebuild_hold_ms: &str) -> (PartitionLog, NodeId) {
-    rig.wait_for_level(7).await;
     let hold = BTreeMap::from([("rebuild-hold-ms".into(), Some(rebuild_hold_ms.into()))]);
     rig.any().partitions().configure(hold).await.unwrap();
     let log = rig.create(&[]).await;
@@ -182,7 +181,6 @@ async fn a_replica_that_failed_on_a_full_disk_returns_if_there_is_room_before_it
 #[tokio::test(flavor = "multi_thread")]
 async fn a_limit_that_was_ignored_is_named_and_deletes_nothing_until_a_checked_one_replaces_it() {
     let rig = LogNodes::start(1).await;
-    rig.wait_for_level(7).await;
     let log = rig.create(&[("x-retention-ms", "1s")]).await;
     append(&log, 0..10).await;
     let message = until("the status names it", || rig.problem("retention-ignored")).await;

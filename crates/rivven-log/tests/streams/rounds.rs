@@ -124,14 +124,11 @@ fn count_calls(rig: &LogNodes, leader: NodeId, follower: NodeId) -> Arc<AtomicU6
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_pieces_of_a_write_round_reach_each_follower_in_one_call() {
     let rig = LogNodes::start_with(3, without_timers).await;
-    rig.wait_for_level(7).await;
     let (leader, logs) = partitions_of_one_leader(&rig).await;
     // A leader stops probing its followers once they have a record.
     for log in &logs {
         log.append("first").await.unwrap();
     }
-    // Shared rounds need the feature level, and this call makes the leader look it up.
-    logs[0].deletable_offsets().await.unwrap();
 
     let followers = rig.founders().filter(|node| *node != leader);
     let counters: Vec<_> = followers.map(|node| count_calls(&rig, leader, node)).collect();

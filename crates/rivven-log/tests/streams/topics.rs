@@ -46,7 +46,6 @@ async fn check_topic(client: &LogClient, count: u64) {
 async fn records_of_a_key_stay_in_order_over_many_partitions_through_kills_of_one_node_and_of_all() {
     const COUNT: u64 = 6_000;
     let mut rig = LogNodes::plain(3).await;
-    rig.wait_for_level(7).await;
     let spec = TopicSpec::new(PARTITIONS).setting("min-in-sync-replicas", "2");
     rig.any().partitions().create_topic("log", spec).await.unwrap();
     let client = LogClient::from(&rig.client).with_timeout(TIMEOUT);
@@ -123,7 +122,6 @@ async fn a_seek_finds_the_first_record_of_a_time() {
 #[tokio::test(flavor = "multi_thread")]
 async fn deleted_records_stay_gone_under_the_next_leader_and_free_their_space() {
     let mut rig = LogNodes::start(3).await;
-    rig.wait_for_level(7).await;
     let log = rig.create(&[]).await;
     append(&log, 0..100).await;
     assert_eq!(
@@ -160,7 +158,6 @@ async fn deleted_records_stay_gone_under_the_next_leader_and_free_their_space() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_beyond_its_quota_is_slowed_down_and_a_node_is_not() {
     let rig = LogNodes::start(1).await;
-    rig.wait_for_level(7).await;
     let quota = BTreeMap::from([("client-appends-per-second".into(), Some("100kB".into()))]);
     rig.any().partitions().configure(quota).await.unwrap();
     let log = rig.create(&[]).await;
@@ -178,7 +175,6 @@ async fn a_client_beyond_its_quota_is_slowed_down_and_a_node_is_not() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_partition_leads_without_its_last_records_after_a_crash_and_the_removal_of_the_journal() {
     let mut rig = LogNodes::start_as(1, true, |options| options.upkeep_interval = TIMEOUT).await;
-    rig.wait_for_level(7).await;
     let spec = TopicSpec::new(PARTITIONS).replication_factor(1);
     rig.any().partitions().create_topic("log", spec).await.unwrap();
     let producer = LogClient::from(&rig.client)

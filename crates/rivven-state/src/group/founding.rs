@@ -64,7 +64,7 @@ async fn claim_when_needed(local: &Local) {
                 break;
             }
             if watched_generation != record.generation
-                || !may_claim(local, &record).await
+                || !may_claim(local, &record)
                 || founder_runs(local, &record).await
             {
                 watched_generation = record.generation;
@@ -100,14 +100,8 @@ async fn remove_restored(local: &Local) {
 }
 
 /// Reason why the state cannot be started yet, and therefore accepts no commands. `None` if nothing prevents the start.
-pub(crate) async fn obstacle(local: &Local) -> Option<String> {
+pub(crate) fn obstacle(local: &Local) -> Option<String> {
     let record = local.record();
-    if record.is_none() && !local.node.raft.has_level(StateChange::LEVEL).await {
-        let level = StateChange::LEVEL;
-        return Some(format!(
-            "it needs feature level {level}; once every node is upgraded, run `rivven-node feature finalize rivven {level}`"
-        ));
-    }
     if record.is_none() && local.node.published.states().records.len() >= StateChange::MAX_STATES {
         let most = StateChange::MAX_STATES;
         return Some(format!(
@@ -137,7 +131,7 @@ fn takeover_delay(local: &Local, record: &StateRecord) -> Duration {
 
 /// Whether this node could start a new Raft group for the state. If the state has had data before, this node must have
 /// a copy of that data from a restored backup.
-async fn may_claim(local: &Local, record: &StateRecord) -> bool {
+fn may_claim(local: &Local, record: &StateRecord) -> bool {
     let context = &local.node.context;
     let me = local.me();
     let votes = local
@@ -146,7 +140,7 @@ async fn may_claim(local: &Local, record: &StateRecord) -> bool {
         .get()
         .is_some_and(|raft| raft.members().configs.iter().any(|voters| voters.contains(&me)));
     let has_image = || disk::exists(&restored_path(&context.config.data_dir, &local.name)).unwrap_or(false);
-    votes && context.has_caught_up() && obstacle(local).await.is_none() && (!record.has_data || has_image())
+    votes && context.has_caught_up() && obstacle(local).is_none() && (!record.has_data || has_image())
 }
 
 /// Whether the node that has claimed the right to start the Raft group is running that group. While it is, no voter may

@@ -291,8 +291,7 @@ impl Batcher {
     }
 
     /// Fetches from the node the missing answers of the commands in `open`. Returns `false` if no answer was fetched,
-    /// for example because the node no longer has the answers, or runs release 0.1.3, which lacks the RPC
-    /// `FetchAnswers`.
+    /// for example because the node no longer has the answers.
     async fn fetch(&self, open: &mut [(Waiting, Answered)], deadline: Instant) -> bool {
         let mut indexes = Vec::from_iter(open.iter().map(|(_, result)| result.index));
         indexes.sort_unstable();

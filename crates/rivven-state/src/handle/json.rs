@@ -3,7 +3,7 @@
 use std::{fmt, time::Duration};
 
 use bytes::Bytes;
-use rivven_cluster::{calls::Requester, identity::Principal};
+use rivven_cluster::{calls::Requester, identity::Rights};
 use tokio::time::Instant;
 
 use super::{
@@ -21,12 +21,12 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Handle of a state that sets [`SERVES_JSON`](crate::State::SERVES_JSON). The admin API uses this handle, and so can a
-/// server of your own. When it is called within the scope of a `Principal`, the handle acts with the name and the
-/// rights of that caller.
+/// server of your own. Such a server names its caller with [`Self::on_behalf_of`].
 ///
 /// Messages have the form that `serde_json` gives the types of the state. Each call times out after 5 s.
 pub struct JsonHandle {
     route: Route,
+    rights: Rights,
 }
 
 impl fmt::Debug for JsonHandle {
@@ -43,7 +43,15 @@ impl JsonHandle {
     pub fn new(requester: impl Into<Requester>, name: &str) -> Result<Self, StateError> {
         check_name(name).map_err(|rule| StateError::new(StateErrorKind::UnknownState, "?", rule))?;
         let route = Route::new(name, requester.into(), None);
-        Ok(Self { route })
+        let rights = Rights::MEMBER;
+        Ok(Self { route, rights })
+    }
+
+    /// Makes the handle of a node act for a caller: it obeys the grants in `rights`, and commands carry the caller's name.
+    #[must_use]
+    pub fn on_behalf_of(mut self, rights: Rights) -> Self {
+        self.rights = rights;
+        self
     }
 
     /// Answers `query`.
@@ -53,6 +61,7 @@ impl JsonHandle {
     pub async fn query(&self, freshness: Freshness, query: Bytes) -> Result<Receipt<String>, StateError> {
         check_size(&self.route.name, "the query", &query)?;
         let request = self.route.request(QueryBody { freshness, query });
+        request.check_grant(&self.rights, false)?;
         let call = self
             .route
             .call::<QueryJson, _>(&request, Use::Json, Instant::now() + TIMEOUT, |_| ());
@@ -69,10 +78,11 @@ impl JsonHandle {
         check_size(&self.route.name, "the command", &command)?;
         let usage = if key.is_some() { Use::Json } else { Use::JsonOnce };
         let request = self.route.request(JsonCommand {
-            caller: Principal::current().map(|caller| caller.name.clone()),
+            caller: self.rights.sender().map(|caller| caller.name.clone()),
             key: key.map(|key| key_of(key.as_bytes())),
             json: command,
         });
+        request.check_grant(&self.rights, true)?;
         let call = self
             .route
             .call::<ProposeJson, _>(&request, usage, Instant::now() + TIMEOUT, |_| ());

@@ -212,10 +212,6 @@ impl Route {
         match Box::pin(self.attempt::<Describe>(&request, deadline)).await {
             Ok(Ok(theirs)) => Ok(types.judge(&self.name, half, theirs.as_ref())),
             Ok(Err(error)) => Ok(Err(error.not_done())),
-            Err(error) if error.code() == "unknown-method" => {
-                types.skip();
-                Ok(Ok(()))
-            }
             Err(error) => Err(without_effect(error)),
         }
     }

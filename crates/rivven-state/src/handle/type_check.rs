@@ -1,21 +1,13 @@
 //! [`TypeCheck`]: refuses a handle whose types are not those of its state.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::sync::{Arc, Mutex};
 
 use rivven_types::internal::lock;
-use tokio::time::Instant;
 
 use crate::{
     error::{StateError, StateErrorKind},
     pin::Shapes,
 };
-
-/// If a node does not know the RPC `Describe`, the handle retries the type check after this time. A retry can succeed,
-/// because the node may still have been starting up.
-const UNCHECKED_TIME: Duration = Duration::from_secs(10);
 
 /// Number of programs whose types a handle remembers, besides its own. Two run during an upgrade.
 const MAX_CHECKED: usize = 3;
@@ -39,7 +31,6 @@ pub(super) struct TypeCheck {
 struct Passed {
     commands: Checked,
     queries: Checked,
-    unchecked_until: Option<Instant>,
 }
 
 impl Passed {
@@ -69,31 +60,22 @@ impl TypeCheck {
 
     /// Returns the hash of the handle's types, which the handle sends to a node for the type check. `half` says whether
     /// the types of commands or of queries are to be checked. Returns `None` if those types have already passed the
-    /// check, or if the check is postponed.
+    /// check.
     pub(super) fn question(&self, half: Half) -> Option<u64> {
-        let mut passed = lock(&self.passed);
-        let has_passed = passed.of(half).is_current;
-        let is_due = || passed.unchecked_until.is_none_or(|until| until <= Instant::now());
-        (!has_passed && is_due()).then_some(self.own.messages_hash)
+        let has_passed = lock(&self.passed).of(half).is_current;
+        (!has_passed).then_some(self.own.messages_hash)
     }
 
-    /// Hashes of the types with which the handle can work. Empty while the check is postponed.
+    /// Hashes of the types with which the handle can work.
     pub(super) fn checked(&self, half: Half) -> Vec<u64> {
-        let mut passed = lock(&self.passed);
-        let is_postponed = passed.unchecked_until.is_some_and(|until| Instant::now() < until);
-        let checked = passed.of(half);
-        let hashes = checked.hashes.iter().copied().chain([self.own.messages_hash]);
-        hashes.filter(|_| checked.is_current || !is_postponed).collect()
+        let mut hashes = lock(&self.passed).of(half).hashes.clone();
+        hashes.push(self.own.messages_hash);
+        hashes
     }
 
     /// Makes the next call check the types again, since a deployment may have changed them.
     pub(super) fn doubt(&self, half: Half) {
         lock(&self.passed).of(half).is_current = false;
-    }
-
-    /// Postpones the check, because the node does not know the call `Describe`.
-    pub(super) fn skip(&self) {
-        lock(&self.passed).unchecked_until = Some(Instant::now() + UNCHECKED_TIME);
     }
 
     /// Checks that the handle's types match the types that a node has reported for the state `name`. `theirs` holds the

@@ -7,7 +7,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use rivven_cluster::{
-    identity::{Principal, Rights, Role},
+    identity::{Principal, Role},
     monitoring::unix_ms,
     transport::{Caller, Method, Rejection, Router},
 };
@@ -42,8 +42,8 @@ fn register_commands(router: &Router, host: &Weak<Replicas>) {
         router,
         host,
         AtStop::Finish,
-        |host, caller, rights, mut request| async move {
-            request.body.caller = name_of(&caller, &rights, request.body.caller.take());
+        |host, caller, mut request| async move {
+            request.body.caller = name_of(&caller, request.body.caller.take());
             let mut routed = Routed::new(request, caller.deadline);
             routed.may_repeat = routed.request.body.key.is_some();
             if routed.may_repeat {
@@ -68,48 +68,30 @@ fn register_commands(router: &Router, host: &Weak<Replicas>) {
     });
 }
 
-/// Handles [`Propose`].
-///
-/// Once all members support [`Submit`], the request is converted to a `Submit`. The reason is that only `Submit` has a
-/// field for the caller's name. A `Propose` loses that name if it is relayed to another node.
+/// Handles [`Propose`] as a [`Submit`], because only that keeps the name of the caller when it is relayed to another node.
 async fn propose(
     host: Arc<Replicas>,
     caller: Caller,
-    rights: Rights,
     request: Request<Batch>,
 ) -> Result<Proposed, StateError> {
-    let submission = |batch| Submission {
-        caller: None,
-        commands: Commands::Batch(batch),
+    let request = Request {
+        name: request.name,
+        is_relayed: request.is_relayed,
+        body: Submission {
+            caller: None,
+            commands: Commands::Batch(request.body),
+        },
+        types: request.types,
     };
-    if host.level.is_finalized().await {
-        let request = Request {
-            name: request.name,
-            is_relayed: request.is_relayed,
-            body: submission(request.body),
-            types: request.types,
-        };
-        return submit(host, caller, rights, request).await.map(Proposed::from);
-    }
-    let routed = Routed::new(request, caller.deadline);
-    let served = route::<Propose, _, _>(&host, routed, |replica, batch, deadline| {
-        let submission = Submission {
-            caller: Principal::current().map(|client| client.name.clone()),
-            commands: Commands::Batch(batch.clone()),
-        };
-        let submitted = replica.submit(submission, deadline);
-        submitted.map(|submitted| submitted.map(Proposed::from)).boxed()
-    });
-    rights.scope(served).await
+    submit(host, caller, request).await.map(Proposed::from)
 }
 
 async fn submit(
     host: Arc<Replicas>,
     caller: Caller,
-    rights: Rights,
     mut request: Request<Submission>,
 ) -> Result<Submitted, StateError> {
-    request.body.caller = name_of(&caller, &rights, request.body.caller.take());
+    request.body.caller = name_of(&caller, request.body.caller.take());
     let mut routed = Routed::new(request, caller.deadline);
     routed.may_repeat = routed.request.body.commands.may_repeat();
     if matches!(routed.request.body.commands, Commands::Keyed { .. }) {
@@ -138,8 +120,8 @@ fn lacks_answer(replica: Option<&Replica>, served: &Result<Submitted, StateError
 
 /// Returns the name of the client that has sent a command. `claimed` is the name that the request states. That name is
 /// trusted only if the caller is a node, because a node relays commands on behalf of clients.
-fn name_of(caller: &Caller, rights: &Rights, claimed: Option<String>) -> Option<String> {
-    match rights.sender() {
+fn name_of(caller: &Caller, claimed: Option<String>) -> Option<String> {
+    match caller.rights.sender() {
         Some(client) => Some(client.name.clone()),
         None => claimed.filter(|_| caller.role == Some(Role::Node)),
     }
@@ -151,59 +133,41 @@ fn register_queries(router: &Router, host: &Weak<Replicas>) {
         let host = located.upgrade().ok_or_else(stopped);
         ready(host.and_then(|host| host.contact().ok_or_else(redirect::rejection)))
     });
-    serve_until_stop::<Query, _>(
-        router,
-        host,
-        AtStop::Reject,
-        |host, caller, _, request| async move {
-            let routed = Routed::new(request, caller.deadline);
-            let served = route::<Query, _, _>(&host, routed, |replica, body, deadline| {
-                let asked = replica.query(body.freshness, body.query.clone(), Hashing::Off, deadline);
-                asked
-                    .map(|replied| replied.map(|(_index, reply)| reply.bytes.into()))
-                    .boxed()
-            });
-            served.await
-        },
-    );
-    serve_until_stop::<Read, _>(
-        router,
-        host,
-        AtStop::Reject,
-        |host, caller, rights, request| async move {
-            let client = rights.sender().filter(|_| request.body.may_wait);
-            let hold = |client: &Arc<Principal>| {
-                let quotas = host.node.published.read(|state| state.map().effective().quotas());
-                host.watches
-                    .hold(&request.name, &client.name, quotas.client_watches)
-            };
-            let _held = client.map(hold).transpose()?;
-            let routed = Routed::new(request, caller.deadline);
-            let served = route::<Read, _, _>(&host, routed, |replica, reading, deadline| {
-                replica.read_changed(reading, deadline).boxed()
-            });
-            served.await
-        },
-    );
-    serve_until_stop::<QueryJson, _>(
-        router,
-        host,
-        AtStop::Reject,
-        |host, caller, _, request| async move {
-            let routed = Routed::new(request, caller.deadline);
-            let served = route::<QueryJson, _, _>(&host, routed, |replica, body, deadline| {
-                replica
-                    .query_json(body.freshness, body.query.clone(), deadline)
-                    .boxed()
-            });
-            served.await
-        },
-    );
+    serve_until_stop::<Query, _>(router, host, AtStop::Reject, |host, caller, request| async move {
+        let routed = Routed::new(request, caller.deadline);
+        let served = route::<Query, _, _>(&host, routed, |replica, body, deadline| {
+            let asked = replica.query(body.freshness, body.query.clone(), Hashing::Off, deadline);
+            asked
+                .map(|replied| replied.map(|(_index, reply)| reply.bytes.into()))
+                .boxed()
+        });
+        served.await
+    });
+    serve_until_stop::<Read, _>(router, host, AtStop::Reject, |host, caller, request| async move {
+        let client = caller.rights.sender().filter(|_| request.body.may_wait);
+        let hold = |client: &Arc<Principal>| {
+            let quotas = host.node.published.read(|state| state.map().effective().quotas());
+            host.watches
+                .hold(&request.name, &client.name, quotas.client_watches)
+        };
+        let _held = client.map(hold).transpose()?;
+        let routed = Routed::new(request, caller.deadline);
+        let served = route::<Read, _, _>(&host, routed, |replica, reading, deadline| {
+            replica.read_changed(reading, deadline).boxed()
+        });
+        served.await
+    });
+    serve_until_stop::<QueryJson, _>(router, host, AtStop::Reject, |host, caller, request| async move {
+        let routed = Routed::new(request, caller.deadline);
+        let served = route::<QueryJson, _, _>(&host, routed, |replica, body, deadline| {
+            replica
+                .query_json(body.freshness, body.query.clone(), deadline)
+                .boxed()
+        });
+        served.await
+    });
     serve::<Describe, _>(router, host, |host, caller, request| async move {
-        let mut routed = Routed::new(request, caller.deadline);
-        // A node of release 0.1.3 lacks the RPC `Describe`. If the call is relayed to such a node, let the type check
-        // pass. The answer `None` does that, because it means that the types match.
-        routed.fallback = Some(None);
+        let routed = Routed::new(request, caller.deadline);
         let served = route::<Describe, _, _>(&host, routed, |replica, known, _| {
             ready(replica.describe(*known)).boxed()
         });
@@ -283,16 +247,16 @@ fn serve_until_stop<M: Method, F>(
     router: &Router,
     host: &Weak<Replicas>,
     at_stop: AtStop,
-    handler: fn(Arc<Replicas>, Caller, Rights, M::Request) -> F,
+    handler: fn(Arc<Replicas>, Caller, M::Request) -> F,
 ) where
     F: Future<Output = M::Response> + Send + 'static,
 {
     let host = Weak::clone(host);
-    router.register_with_rights::<M, _, _>(move |caller, rights, request| {
+    router.register::<M, _, _>(move |caller, request| {
         let call = host.upgrade().map(|host| {
             let is_local = caller.peer.node == host.me();
             // Boxed, because each future that it passes through would hold a copy.
-            let answer = Box::pin(handler(Arc::clone(&host), caller, rights, request));
+            let answer = Box::pin(handler(Arc::clone(&host), caller, request));
             async move {
                 match is_local {
                     true => Ok(answer.await),

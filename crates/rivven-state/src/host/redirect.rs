@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use rivven_cluster::transport::{Lifecycle, Rejection};
-use rivven_transport_rpc::internal::Phases as _;
 use tokio::time::timeout;
 
 /// Time that the commands in progress get to finish. Without a quorum they never do.

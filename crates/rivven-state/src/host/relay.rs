@@ -35,8 +35,6 @@ pub(super) struct Routed<B, R> {
     pub(super) deadline: Instant,
     /// Whether the request may be sent to another replica after an attempt with an unknown outcome.
     pub(super) may_repeat: bool,
-    /// Result to return if the request is relayed to a node whose release lacks the method.
-    pub(super) fallback: Option<R>,
     /// Whether a result lacks an answer that another replica may still have. Gets the replica of this node.
     pub(super) lacks_answer: fn(Option<&Replica>, &Result<R, StateError>) -> bool,
 }
@@ -48,7 +46,6 @@ impl<B, R> Routed<B, R> {
             request,
             deadline: deadline - (remaining / 10).min(MARGIN),
             may_repeat: true,
-            fallback: None,
             lacks_answer: |_, _| false,
         }
     }
@@ -142,14 +139,8 @@ impl<B, R> Routed<B, R> {
         self.request.is_relayed = true;
         let request = &self.request;
         let ctx = CallCtx::until(self.deadline);
-        let answer = match (
-            node.context.transport.call::<M>(other, request, ctx).await,
-            self.fallback.take(),
-        ) {
-            (Ok(answer), _) => answer,
-            (Err(failed), Some(fallback)) if failed.code() == "unknown-method" => Ok(fallback),
-            (Err(failed), _) => Err(StateError::of_call(&request.name, &failed)),
-        };
+        let called = node.context.transport.call::<M>(other, request, ctx).await;
+        let answer = called.unwrap_or_else(|failed| Err(StateError::of_call(&request.name, &failed)));
         answer.map_err(|there| match there.is(StateErrorKind::UnknownState) {
             // Return this node's own error instead of `UnknownState`. That error would end the caller's retries,
             // although a third node may have the state. The request can reach a node whose program lacks the state if

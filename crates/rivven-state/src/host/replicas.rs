@@ -8,14 +8,12 @@ use rivven_cluster_runtime::bootstrap::HostParts;
 use super::{redirect::Redirect, watches::Watches};
 use crate::{
     error::{StateError, StateErrorKind},
-    local::Level,
     replica::Replica,
     wire::check_name,
 };
 
 pub(super) struct Replicas {
     pub(super) node: Arc<HostParts>,
-    pub(super) level: Arc<Level>,
     /// Replicas by the name of their state.
     pub(super) all: BTreeMap<String, Arc<Replica>>,
     pub(super) watches: Watches,

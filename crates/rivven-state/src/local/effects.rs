@@ -7,7 +7,6 @@ use rivven_cluster::{
     transport::{CallCtx, Lifecycle},
 };
 use rivven_cluster_runtime::context::Context;
-use rivven_transport_rpc::internal::Phases as _;
 use rivven_types::internal::lock;
 use tokio::time::Instant;
 

@@ -33,17 +33,14 @@ pub(crate) fn members_to_align(
 ///
 /// `origins` has one entry for each member. The entry holds the hash of that member's data at the last comparison of
 /// the replicas. Every member must have answered, and all hashes must be equal.
-///
-/// Nodes of release 0.1.3 are ignored. Such a node reports no hash, and never copies the data of another node for an
-/// upgrade.
 pub(crate) fn are_all_aligned(origins: &[Option<DataOrigin>]) -> bool {
     let mut hashes = origins
         .iter()
-        .map(|origin| origin.map_or(LastHash::Missing, |origin| origin.last_hash))
-        .filter(|hash| *hash != LastHash::Untold);
+        .map(|origin| origin.map_or(LastHash::Missing, |origin| origin.last_hash));
     let first = hashes.clone().next();
-    hashes
-        .all(|hash| hash != LastHash::Missing && (Some(hash) == first || is_planted("state-any-hash-aligns")))
+    hashes.all(|hash| {
+        matches!(hash, LastHash::Known { .. }) && (Some(hash) == first || is_planted("state-any-hash-aligns"))
+    })
 }
 
 /// Whether `version` is in use, so that the log accepts commands of that version.
@@ -56,7 +53,7 @@ mod tests {
     use super::{LastHash::*, *};
 
     #[test]
-    fn members_are_aligned_by_one_hash_of_one_comparison_and_release_0_1_3_is_not_awaited() {
+    fn members_are_aligned_by_one_hash_of_one_comparison() {
         let known = |id, state| Some(Known { id, state });
         for (hashes, expected) in [
             ([known(1, 7), known(1, 7), known(1, 7)], true),
@@ -64,9 +61,8 @@ mod tests {
             ([known(1, 7), known(1, 7), known(2, 7)], false),
             ([known(1, 7), known(1, 7), None], false),
             ([Some(Missing); 3], false),
-            ([Some(Untold), known(1, 7), known(1, 7)], true),
-            ([Some(Untold), known(1, 7), known(1, 8)], false),
-            ([Some(Untold); 3], true),
+            ([Some(Untold), known(1, 7), known(1, 7)], false),
+            ([Some(Untold); 3], false),
         ] {
             let origin = |last_hash| DataOrigin {
                 copied_from: None,

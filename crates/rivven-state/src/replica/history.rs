@@ -79,7 +79,7 @@ impl Replica {
         {
             Ok(Some(highest)) => highest >= index,
             Err(error) if error.code() != "unknown-method" => return Some(Risk::Silent(node)),
-            // The node cannot tell what it has acknowledged, because it runs an earlier release or a program without
+            // The node cannot tell what it has acknowledged, because it still starts, or runs a program without
             // this state. If the node is a voter in the state's Raft group, it once held a replica, so assume that it
             // may have applied the command.
             Ok(None) | Err(_) => {

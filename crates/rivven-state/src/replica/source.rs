@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn a_copy_inherits_the_last_hash_unless_it_converts_the_image() {
-        for last_hash in [LastHash::Known { id: 1, state: 7 }, LastHash::Untold] {
+        for last_hash in [LastHash::Known { id: 1, state: 7 }, LastHash::Missing] {
             for (is_converted, expected) in [(false, last_hash), (true, LastHash::Missing)] {
                 let image = ReceivedImage {
                     source: 2,

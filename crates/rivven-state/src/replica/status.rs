@@ -223,7 +223,7 @@ impl Replica {
                 .await_record(|record| (!record.is_some_and(|record| record.is_founded)).then_some(()))
                 .await;
             local.node.context.pause(IDLE_INTERVAL).await;
-            let obstacle = founding::obstacle(local).await;
+            let obstacle = founding::obstacle(local);
             let waits =
                 local.node.context.has_caught_up() && !local.record().is_some_and(|record| record.is_founded);
             let noted = &mut lock(&self.notes).unfounded;

@@ -68,7 +68,6 @@ impl Replica {
     /// Appends a log entry at which all replicas apply their migrations up to `version`.
     pub(super) async fn begin_version(&self, version: u32, deadline: Instant) -> Result<(), StateError> {
         let Admitted { raft, lowest } = self.admit(version)?;
-        self.local.level.require(&self.local.name).await?;
         let entry = Entry::NewVersion {
             version,
             lowest,
@@ -256,30 +255,21 @@ impl Replica {
 
     /// Builds the log entry for `submission`.
     ///
-    /// Uses `Entry::Stamped` only if the commands need a timestamp or a caller, because that variant requires feature
-    /// level 8. Otherwise uses `Entry::Commands`.
+    /// Uses `Entry::Stamped` only if the commands need a timestamp or a caller, because a timestamp needs the clocks of
+    /// the other members. Otherwise uses `Entry::Commands`.
     async fn entry(
         &self,
         submission: Submission,
         lowest: u64,
         earliest_ms: u64,
     ) -> Result<Entry, StateError> {
-        let level = &self.local.level;
-        // A program that sets `USES_CONTEXT` needs the time and the caller of each command in the log. That requires
-        // feature level 8, which the cluster may not have finalised yet during an upgrade. Until it has, commands of an
-        // earlier program version are logged without a time and a caller, so that they keep working.
-        let is_earlier = submission.commands.version() < self.program.version;
-        let has_context = self.program.uses_context && (!is_earlier || level.is_finalized().await);
         match submission.commands {
-            Commands::Batch(batch) if !has_context => Ok(Entry::Commands { batch, lowest }),
-            Commands::Batch(_) | Commands::Keyed { .. } | Commands::Single { .. } => {
-                level.require(&self.local.name).await?;
-                Ok(Entry::Stamped {
-                    submission,
-                    lowest,
-                    time_ms: self.now_ms().await?.max(earliest_ms),
-                })
-            }
+            Commands::Batch(batch) if !self.program.uses_context => Ok(Entry::Commands { batch, lowest }),
+            Commands::Batch(_) | Commands::Keyed { .. } | Commands::Single { .. } => Ok(Entry::Stamped {
+                submission,
+                lowest,
+                time_ms: self.now_ms().await?.max(earliest_ms),
+            }),
         }
     }
 

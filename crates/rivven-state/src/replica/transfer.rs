@@ -133,7 +133,7 @@ impl Replica {
     }
 
     /// Fails if the program of `source` declares the same version of the state as this program, but encodes it with
-    /// other Rust types. A node of release 0.1.3 does not report its types, and passes the check.
+    /// other Rust types.
     async fn check_types_of(&self, source: NodeId) -> Result<(), NotRefilled> {
         let request = Request {
             name: self.local.name.clone(),
@@ -145,7 +145,6 @@ impl Replica {
         let ctx = CallCtx::timeout(CATCH_UP_TIMEOUT);
         let theirs = match transport.call::<Describe>(source, &request, ctx).await {
             Ok(described) => described.map_err(|error| NotRefilled::There(error.to_string()))?,
-            Err(error) if error.code() == "unknown-method" => None,
             Err(error) => return Err(NotRefilled::There(error.to_string())),
         };
         match theirs.and_then(|theirs| theirs.changed_type(&self.program.shapes)) {

@@ -24,7 +24,7 @@ use crate::{
         state::{Leading, Node, Permits, Queued, Replica, Resignation},
     },
     protocol::{Accepted, Proposal},
-    record::{count_records, has_attributes},
+    record::count_records,
     wire::{AppendRequest, Gathered, MAX_PIECES, SingleAppend},
 };
 
@@ -132,11 +132,6 @@ async fn paced_append(node: &Arc<Node>, request: AppendRequest, call: Call) -> R
     let count = count_records(&body)
         .filter(|_| is_valid)
         .ok_or(Refusal::InvalidAppend)?;
-    // Record attributes, such as a key or headers, need the feature level `LEVEL`. Until that level is finalised,
-    // refuse them with `InvalidAppend`, as release 0.1.2 does. The client translates this error to `LevelNotFinalized`.
-    if !node.has_level() && has_attributes(&body) && !Box::pin(node.confirm_level()).await? {
-        return Err(Refusal::InvalidAppend.into());
-    }
     let proposal = Proposal {
         sequence,
         count,

@@ -143,15 +143,12 @@ pub(super) async fn read(node: &Arc<Node>, request: ReadRequest) -> Result<ReadR
     }
     let max_bytes = MAX_READ_BYTES.min(request.max_bytes as usize);
     let start = lock(&led.replica.state).start();
-    let (start, mut batches) = match (start..watermark.offset).contains(&offset) {
+    let (start, batches) = match (start..watermark.offset).contains(&offset) {
         true => stored(node, &led, offset, max_bytes, request.takes_placeholders)
             .await
             .map(|(stored, batches)| (start.max(stored), batches))?,
         false => (start, Vec::new()),
     };
-    if !request.takes_attributes {
-        batches = batches.into_iter().map(Batch::without_attributes).collect();
-    }
     let is_current = watermark.is_current && led.lead.check().is_ok();
     let end = watermark.offset.max(start);
     if batches.is_empty() && offset >= start && !is_current {

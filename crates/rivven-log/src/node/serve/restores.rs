@@ -12,26 +12,12 @@ use super::{
 use crate::{
     node::state::{HeldPermits, Node},
     protocol::{Restored, SavedBatches, Storage},
-    wire::{RESTORE_LEVEL, Target},
+    wire::Target,
 };
 
 /// Stores the saved batches, and waits until the whole log is committed. Returns the end offset of the log.
 pub(super) async fn restore(node: &Arc<Node>, target: &Target, saved: SavedBatches) -> Result<u64, Stop> {
     let mut led = Led::find_restoring(node, target)?;
-    // Restore only once `RESTORE_LEVEL` is finalised, which guarantees that all nodes know about restores. If a node of
-    // an earlier release became the leader, it would let clients use the partly restored topic.
-    if !node
-        .cluster
-        .upgrade()
-        .ok_or(Lapsed::Stopped)?
-        .has_feature_level(RESTORE_LEVEL)
-        .await
-    {
-        let message = format!(
-            "a restore of records needs feature level {RESTORE_LEVEL}; upgrade all nodes, then see `rivven-node feature list`"
-        );
-        return Err(Stop::Rejected(Rejection::new("feature-not-finalized", message)));
-    }
     let bytes = saved.batches.iter().map(|batch| batch.bytes().len()).sum();
     let committed = Box::pin(commit(node, &mut led, saved, bytes));
     match bytes {

@@ -45,7 +45,7 @@ fn version_1_is_read() {
 }
 
 #[test]
-fn version_1_is_written() {
+fn segments_are_written_as_in_version_1() {
     let disk = SimulatedFiles::mount(0);
     let mut store = SegmentStore::open(disk.path()).unwrap().with_segment_bytes(1000);
     store.salt = 0x0123_4567_89AB_CDEF;

@@ -433,14 +433,15 @@ fn no_wrong_byte_shortens_a_replica_in_silence() {
 }
 
 #[test]
-fn a_store_keeps_version_1_until_it_has_a_journal() {
+fn a_store_begins_at_version_2_and_one_of_version_1_is_raised() {
     let disk = SimulatedFiles::mount(0);
-    let format = || disk::read(&disk.path().join("format"), 100).unwrap();
-    let mut log = SegmentStore::open(disk.path()).unwrap().open(REPLICA).unwrap();
-    fill(&mut *log, 0..3, 100);
-    assert_eq!(format(), b"rivven-log 1\n");
-    log.append_shared(&batches(3..4)).unwrap();
-    assert_eq!(format(), b"rivven-log 2\n");
+    let path = disk.path().join("format");
+    drop(SegmentStore::open(disk.path()).unwrap());
+    assert_eq!(disk::read(&path, 100).unwrap(), b"rivven-log 2\n");
+
+    disk::replace(&path, b"rivven-log 1\n", 0o600).unwrap();
+    drop(SegmentStore::open(disk.path()).unwrap());
+    assert_eq!(disk::read(&path, 100).unwrap(), b"rivven-log 2\n");
 }
 
 #[test]
