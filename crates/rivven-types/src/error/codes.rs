@@ -9,7 +9,7 @@ use crate::error::code::{Code, Subject};
 /// A row has the constant, the name, the [`ErrorClass`](crate::ErrorClass), optionally the
 /// [`Delivery`](crate::Delivery), and one `"meaning" => "remedy"` for each situation in which the code occurs.
 macro_rules! codes {
-    ($subject:literal; $(
+    ($subject:ident = $subject_name:literal; $(
         $constant:ident = $name:literal, $class:ident $(, $delivery:ident)? {
             $($meaning:literal => $remedy:literal,)+
         }
@@ -26,7 +26,7 @@ macro_rules! codes {
             });
         )+
 
-        pub(super) static SUBJECT: Subject = Subject { name: $subject, codes: &[$($constant),+] };
+        pub(super) const $subject: Subject = Subject { name: $subject_name, codes: &[$($constant),+] };
     };
     (@delivery) => { None };
     (@delivery $delivery:ident) => { Some(crate::error::code::Delivery::$delivery) };
@@ -60,27 +60,27 @@ pub use self::{
 };
 
 /// All subjects with their codes.
-pub static SUBJECTS: &[&Subject] = &[
-    &configuration::SUBJECT,
-    &certificates::SUBJECT,
-    &processes::SUBJECT,
-    &data_directory::SUBJECT,
-    &raft_log::SUBJECT,
-    &backups::SUBJECT,
-    &founding::SUBJECT,
-    &doctor::SUBJECT,
-    &keys::SUBJECT,
-    &members::SUBJECT,
-    &partitions::SUBJECT,
-    &records::SUBJECT,
-    &groups::SUBJECT,
-    &states::SUBJECT,
-    &ring::SUBJECT,
-    &calls::SUBJECT,
-    &transfers::SUBJECT,
-    &datagrams::SUBJECT,
-    &http::SUBJECT,
-    &program::SUBJECT,
+pub static SUBJECTS: &[Subject] = &[
+    OF_CONFIGURATION,
+    OF_CERTIFICATES,
+    OF_PROCESSES,
+    OF_DATA_DIRECTORY,
+    OF_RAFT_LOG,
+    OF_BACKUPS,
+    OF_FOUNDING,
+    OF_DOCTOR,
+    OF_KEYS,
+    OF_MEMBERS,
+    OF_PARTITIONS,
+    OF_RECORDS,
+    OF_GROUPS,
+    OF_STATES,
+    OF_RING,
+    OF_CALLS,
+    OF_TRANSFERS,
+    OF_DATAGRAMS,
+    OF_HTTP,
+    OF_PROGRAM,
 ];
 
 /// All codes.

@@ -18,16 +18,17 @@
 #[macro_export]
 macro_rules! explain {
     (impl $name:ident -> $code_type:ty $(, $outcome:ident)? {$(
-        $pattern:pat $(if $guard:expr)? => $code:ident $cause:tt
+        $(#[$attribute:meta])* $pattern:pat $(if $guard:expr)? => $code:ident $cause:tt
             $(because($inner:expr))? $(remedy($($remedy:tt)+))?,
     )+}) => {
         impl $name {
             /// Stable code in kebab case. `rivven-node explain CODE` describes it.
             #[must_use]
             #[allow(unused_variables, reason = "the patterns bind the fields for the texts")]
+            #[allow(unreachable_pub, reason = "the type may be private")]
             pub fn code(&self) -> $code_type {
                 match self {
-                    $($pattern $(if $guard)? => $crate::explain!(@code $code $cause),)+
+                    $($(#[$attribute])* $pattern $(if $guard)? => $crate::explain!(@code $code $cause),)+
                 }
             }
         }
@@ -35,7 +36,7 @@ macro_rules! explain {
         impl ::core::fmt::Display for $name {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
                 match self {$(
-                    $pattern $(if $guard)? => {
+                    $(#[$attribute])* $pattern $(if $guard)? => {
                         $crate::explain!(@write f $code $cause)?;
                         $(::core::write!(f, "{}", $inner)?;)?
                         $(::core::write!(f, "; {}", ::core::format_args!($($remedy)+))?;)?
@@ -48,7 +49,7 @@ macro_rules! explain {
         impl $crate::Explain for $name {
             fn explain(&self) -> $crate::Explanation {
                 let explanation = match self {$(
-                    $pattern $(if $guard)? => $crate::explain!(@explain $code $cause)
+                    $(#[$attribute])* $pattern $(if $guard)? => $crate::explain!(@explain $code $cause)
                         $(.because($inner.explain()))?
                         $(.and_remedy(::core::format_args!($($remedy)+)))?,
                 )+};

@@ -1,7 +1,7 @@
 //! Codes of backup, restore and recovery.
 
 codes! {
-    "backups";
+    OF_BACKUPS = "backups";
 
     BACKUP_TIMEOUT = "backup-timeout", Unavailable {
         "the snapshot was not finished in time; the node continues to write it" => "try again later",

@@ -1,7 +1,7 @@
 //! Codes of calls between nodes.
 
 codes! {
-    "calls";
+    OF_CALLS = "calls";
 
     TOO_MANY_CLIENTS = "too-many-clients", Unavailable, Undelivered {
         "the node has as many connections of clients as it allows. `Client::connect` fails with it once \

@@ -1,7 +1,7 @@
 //! Codes of certificates and keys.
 
 codes! {
-    "certificates";
+    OF_CERTIFICATES = "certificates";
 
     IDENTITY_MISSING = "identity-missing", Usage {
         "a file of the TLS directory does not exist"
@@ -153,7 +153,7 @@ codes! {
     UNKNOWN_REVOCATION = "unknown-revocation", NotFound {
         "there is no revocation with this number" => "see `rivven-node cert list`",
     }
-    BAD_CERTIFICATE_REQUEST = "bad-certificate-request", Invalid {
+    BAD_CERTIFICATE_REQUEST = "bad-certificate-request", Usage {
         "a certificate signing request is not signed by its own key, or the key is neither Ed25519 nor \
          P-256"
             => "create a new request",

@@ -1,7 +1,7 @@
 //! Codes of the configuration.
 
 codes! {
-    "configuration";
+    OF_CONFIGURATION = "configuration";
 
     CONFIG_UNREADABLE = "config-unreadable", Usage {
         "the file cannot be opened, is not UTF-8, or is too large for a configuration"

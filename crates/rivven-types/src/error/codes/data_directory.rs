@@ -1,7 +1,7 @@
 //! Codes of the data directory.
 
 codes! {
-    "data-directory";
+    OF_DATA_DIRECTORY = "data-directory";
 
     DATA_DIR_LOCKED = "data-dir-locked", Conflict {
         "another process uses the directory" => "stop it, or give each node its own directory",

@@ -1,7 +1,7 @@
 //! Codes of gossip datagrams.
 
 codes! {
-    "datagrams";
+    OF_DATAGRAMS = "datagrams";
 
     DATAGRAM_NOT_AUTHENTIC = "datagram-not-authentic", Invalid {
         "the sender has another gossip key or belongs to another cluster, or the datagram was altered"

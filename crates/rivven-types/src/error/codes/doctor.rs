@@ -1,7 +1,7 @@
 //! Codes of the checks of `rivven-node doctor`.
 
 codes! {
-    "doctor";
+    OF_DOCTOR = "doctor";
 
     MEASUREMENTS = "measurements", Failed {
         "a node sent none: it does not answer, or runs an earlier release" => "see `rivven-node status`",

@@ -1,7 +1,7 @@
 //! Codes of founding a cluster.
 
 codes! {
-    "founding";
+    OF_FOUNDING = "founding";
 
     ALREADY_INITIALIZED = "already-initialized", Conflict {
         "the Raft group already has members" => "nothing",

@@ -1,7 +1,7 @@
 //! Codes of groups of workers.
 
 codes! {
-    "groups";
+    OF_GROUPS = "groups";
 
     INVALID_GROUP_REQUEST = "invalid-group-request", Invalid {
         "a name, a subscription, a timeout or an offset is beyond its [limit](streams.md#consumer-groups)"

@@ -1,7 +1,7 @@
 //! Codes of the HTTP API and its client.
 
 codes! {
-    "http";
+    OF_HTTP = "http";
 
     BAD_PARAMETER = "bad-parameter", Usage {
         "the path, the query or the body is invalid; the message names the fault" => "correct it",

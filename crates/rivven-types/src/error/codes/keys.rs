@@ -1,7 +1,7 @@
 //! Codes of writes and reads.
 
 codes! {
-    "keys";
+    OF_KEYS = "keys";
 
     NO_LEADER = "no-leader", Unavailable {
         "no leader answered in time" => "repeat",

@@ -1,7 +1,7 @@
 //! Codes of members.
 
 codes! {
-    "members";
+    OF_MEMBERS = "members";
 
     UNKNOWN_MEMBER = "unknown-member", NotFound {
         "no member has this id" => "run `rivven-node member list`",

@@ -1,7 +1,7 @@
 //! Codes of topics and partitions.
 
 codes! {
-    "partitions";
+    OF_PARTITIONS = "partitions";
 
     TOPIC_EXISTS = "topic-exists", Conflict {
         "a topic with this name exists" => "choose another name",
@@ -21,7 +21,7 @@ codes! {
         "`store check` found damaged records"
             => "start the node, which [mends them](operating/records.md#damage)",
     }
-    STORE_UNUSABLE = "store-unusable", Usage {
+    STORE_UNUSABLE = "store-unusable", Failed {
         "the path in `records.dir`, or the path given to the command `store`, does not exist. Or it has \
          other data than expected, or the data of another cluster"
             => "correct the path",

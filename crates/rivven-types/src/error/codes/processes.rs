@@ -1,7 +1,7 @@
 //! Codes of ports and processes.
 
 codes! {
-    "processes";
+    OF_PROCESSES = "processes";
 
     PORT_IN_USE = "port-in-use", Conflict {
         "another process uses the port" => "stop it, or configure another port",

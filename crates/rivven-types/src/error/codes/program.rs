@@ -1,7 +1,7 @@
 //! Codes of the program `rivven-node`.
 
 codes! {
-    "program";
+    OF_PROGRAM = "program";
 
     BAD_LOG_FILTER = "bad-log-filter", Usage {
         "`RIVVEN_LOG` is not a valid log filter" => "use a filter such as `info,rivven_raft=debug`",
@@ -94,6 +94,9 @@ codes! {
     WRONG_USAGE = "wrong-usage", Usage {
         "an argument is unknown, missing or invalid; only `-o json` prints this code"
             => "see `--help` of the command",
+    }
+    UNKNOWN_CODE = "unknown-code", Usage {
+        "`explain` does not know the code" => "run `rivven-node explain` for the list",
     }
     OUTPUT_LOST = "output-lost", Failed {
         "standard output cannot be written; the command has taken effect" => "only query the result again",

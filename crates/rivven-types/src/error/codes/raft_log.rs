@@ -1,7 +1,7 @@
 //! Codes of the Raft log and snapshots.
 
 codes! {
-    "raft-log";
+    OF_RAFT_LOG = "raft-log";
 
     LOG_NOT_OPENED = "log-not-opened", Failed {
         "the log cannot be opened or created" => "check path, permissions and disk",

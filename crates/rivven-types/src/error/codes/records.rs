@@ -1,7 +1,7 @@
 //! Codes of logs of partitions.
 
 codes! {
-    "records";
+    OF_RECORDS = "records";
 
     RECORDS_TOO_LARGE = "records-too-large", TooLarge {
         "the records of one append exceed 1 MiB" => "split them",

@@ -1,7 +1,7 @@
 //! Codes of the hash ring.
 
 codes! {
-    "ring";
+    OF_RING = "ring";
 
     EMPTY_RING = "empty-ring", Conflict {
         "the ring has no nodes" => "add one",

@@ -1,7 +1,7 @@
 //! Codes of states of the program.
 
 codes! {
-    "states";
+    OF_STATES = "states";
 
     SERVICE_INVALID = "service-invalid", Usage {
         "a [service](services.md) has an invalid name, was added twice, or was added to a stopped node"

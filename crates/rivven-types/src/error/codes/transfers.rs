@@ -1,7 +1,7 @@
 //! Codes of transfers.
 
 codes! {
-    "transfers";
+    OF_TRANSFERS = "transfers";
 
     TRANSFER_INTERRUPTED = "transfer-interrupted", Unavailable {
         "the connection was lost before everything was sent" => "repeat; the transfer resumes",
