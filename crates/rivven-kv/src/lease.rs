@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use rivven_types::codes;
+
 use crate::{
     LeaseId, Refusal,
     expiry::{Deadline, Expiry},
@@ -153,16 +155,16 @@ impl Leases {
 
 pub(super) fn not_found(id: LeaseId) -> Refusal {
     let message = format!("there is no lease {id}; it has ended or was revoked: grant a new one");
-    Refusal::new("lease-not-found", message)
+    Refusal::new(codes::LEASE_NOT_FOUND, message)
 }
 
 pub(super) fn too_many() -> Refusal {
     let message =
         format!("there are {MAX_LEASES} leases, a fixed limit; share leases between keys, or revoke some");
-    Refusal::new("too-many-leases", message)
+    Refusal::new(codes::TOO_MANY_LEASES, message)
 }
 
 pub(super) fn full(id: LeaseId) -> Refusal {
     let message = format!("lease {id} has {MAX_LEASE_KEYS} keys, a fixed limit; grant another one");
-    Refusal::new("lease-full", message)
+    Refusal::new(codes::LEASE_FULL, message)
 }

@@ -3,7 +3,7 @@
 pub(super) mod key_use;
 pub(super) mod predecessor;
 
-use rivven_types::internal::encoding;
+use rivven_types::{codes, internal::encoding};
 use serde::{Deserialize, Serialize};
 
 use self::predecessor::PredecessorQuery;
@@ -103,7 +103,7 @@ impl KvStore {
     pub fn answer(&self, query: &[u8]) -> Result<Vec<u8>, Refusal> {
         let malformed = |error| {
             Refusal::new(
-                "malformed-request",
+                codes::MALFORMED_REQUEST,
                 format!("the query is not understood: {error}"),
             )
         };
@@ -115,7 +115,7 @@ impl KvStore {
                 _ => return Err(malformed(encoding::Error::TRAILING_BYTES)),
             },
         };
-        answer.map_err(|error| Refusal::new("malformed-response", error.to_string()))
+        answer.map_err(|error| Refusal::new(codes::MALFORMED_RESPONSE, error.to_string()))
     }
 }
 

@@ -2,6 +2,8 @@
 
 mod lease_owner;
 
+use rivven_types::{Code, codes};
+
 use crate::{KvCommand, KvOp, KvResponse, KvStore, KvUse, Lifetime, Refusal, owner::key_bytes};
 
 /// Limits for commands of clients. Commands of members are counted, and never refused.
@@ -37,9 +39,9 @@ struct Resource {
     name: &'static str,
     of: fn(&KvUse) -> u64,
     /// Refusal because of the client's quota.
-    client: (&'static str, &'static str),
+    client: (Code, &'static str),
     /// Refusal because of the size of the whole store.
-    total: (&'static str, &'static str),
+    total: (Code, &'static str),
 }
 
 const RESOURCES: [Resource; 3] = [
@@ -47,11 +49,11 @@ const RESOURCES: [Resource; 3] = [
         name: "keys",
         of: |used| used.keys,
         client: (
-            "key-quota",
+            codes::KEY_QUOTA,
             "delete some, or ask an operator to raise `client-keys`",
         ),
         total: (
-            "too-many-keys",
+            codes::TOO_MANY_KEYS,
             "delete some, or ask an operator to raise `total-keys`",
         ),
     },
@@ -59,11 +61,11 @@ const RESOURCES: [Resource; 3] = [
         name: "bytes",
         of: |used| used.bytes,
         client: (
-            "byte-quota",
+            codes::BYTE_QUOTA,
             "delete keys, or ask an operator to raise `client-bytes`",
         ),
         total: (
-            "state-full",
+            codes::STATE_FULL,
             "delete keys, or ask an operator to raise `total-bytes`",
         ),
     },
@@ -71,11 +73,11 @@ const RESOURCES: [Resource; 3] = [
         name: "leases",
         of: |used| used.leases,
         client: (
-            "lease-quota",
+            codes::LEASE_QUOTA,
             "revoke some, or ask an operator to raise `client-leases`",
         ),
         total: (
-            "too-many-leases",
+            codes::TOO_MANY_LEASES,
             "this is a fixed limit: share leases between keys, or revoke some",
         ),
     },

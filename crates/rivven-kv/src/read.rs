@@ -2,6 +2,8 @@
 
 use std::{cmp::Ordering, iter::from_fn};
 
+use rivven_types::explain;
+
 use crate::{KeyRange, KvEntry, KvStore, LeaseId, MAX_HISTORY_BYTES, MAX_HISTORY_EVENTS, history::Change};
 
 /// Reason why a revision cannot be read or watched from.
@@ -9,31 +11,27 @@ use crate::{KeyRange, KvEntry, KvStore, LeaseId, MAX_HISTORY_BYTES, MAX_HISTORY_
 #[non_exhaustive]
 pub enum KvReadError {
     /// The history before `oldest` was dropped. Read the current state and continue from its revision.
-    #[error(
-        "revisions before {oldest} are compacted; read the current state and go on from there (the history has \
-         fixed limits of {MAX_HISTORY_EVENTS} changes and {} MiB)",
-        MAX_HISTORY_BYTES >> 20
-    )]
     Compacted {
         /// Oldest readable revision. Later changes can be watched.
         oldest: u64,
     },
     /// This node has not applied the revision yet. Retry later or read from another node.
-    #[error("this node is at revision {current}; read later, or linearizably")]
     FutureRevision {
         /// Current revision of this node.
         current: u64,
     },
 }
 
-impl KvReadError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Compacted { .. } => "compacted",
-            Self::FutureRevision { .. } => "future-revision",
-        }
+explain! {
+    impl KvReadError -> &'static str {
+        Self::Compacted { oldest } => COMPACTED("revisions before {oldest} are compacted")
+            remedy(
+                "read the current state and go on from there (the history has fixed limits of \
+                 {MAX_HISTORY_EVENTS} changes and {} MiB)",
+                MAX_HISTORY_BYTES >> 20,
+            ),
+        Self::FutureRevision { current } => FUTURE_REVISION("this node is at revision {current}")
+            remedy("read later, or linearizably"),
     }
 }
 

@@ -6,6 +6,7 @@ use openraft::{
     RaftTypeConfig,
     type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf, VoteOf},
 };
+use rivven_types::explain;
 
 /// Converts the Raft types of `C` to bytes and back.
 ///
@@ -88,13 +89,10 @@ pub trait EntryCodec<C: RaftTypeConfig>: Send + Sync + 'static {
 #[non_exhaustive]
 pub enum CodecError {
     /// The bytes end in the middle of a value. They are damaged or of another kind.
-    #[error("the bytes end before the value does")]
     Truncated,
     /// Bytes are left after the value. They are damaged or of a newer version.
-    #[error("{0} bytes are left over after the value")]
     TrailingBytes(usize),
     /// This build does not support the version, kind or flag. Use the release that wrote it, or a newer one.
-    #[error("unknown {what} {value}; a newer release may have written it")]
     Unknown {
         /// Kind of field.
         what: &'static str,
@@ -102,7 +100,6 @@ pub enum CodecError {
         value: u64,
     },
     /// The value violates one of its own rules; see the source.
-    #[error("invalid value: {0}")]
     Invalid(#[source] Box<dyn Error + Send + Sync>),
 }
 
@@ -111,16 +108,15 @@ impl CodecError {
     pub fn invalid(cause: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self::Invalid(cause.into())
     }
+}
 
-    /// Stable code in kebab case.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Truncated => "truncated",
-            Self::TrailingBytes(_) => "trailing-bytes",
-            Self::Unknown { .. } => "unknown-kind",
-            Self::Invalid(_) => "invalid-value",
-        }
+explain! {
+    impl CodecError -> &'static str {
+        Self::Truncated => TRUNCATED("the bytes end before the value does"),
+        Self::TrailingBytes(value) => TRAILING_BYTES("{value} bytes are left over after the value"),
+        Self::Unknown { what, value } => UNKNOWN_KIND("unknown {what} {value}")
+            remedy("a newer release may have written it"),
+        Self::Invalid(error) => INVALID_VALUE("invalid value: {error}"),
     }
 }
 

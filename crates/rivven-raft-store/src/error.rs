@@ -8,6 +8,7 @@ use std::{
 };
 
 use rivven_disk::{is_full, is_unreadable};
+use rivven_types::explain;
 
 use crate::{
     codec::CodecError,
@@ -34,7 +35,6 @@ const RUN_OTHER_RELEASE: &str = "run the release that wrote it";
 #[non_exhaustive]
 pub enum StoreError {
     /// The file cannot be opened or created. Nothing was changed. Fix the cause, then retry.
-    #[error("cannot open the log {}: {source}; check the path, its permissions and the disk", path.display())]
     Open {
         /// Path of the log.
         path: PathBuf,
@@ -42,13 +42,11 @@ pub enum StoreError {
         source: Box<dyn Error + Send + Sync>,
     },
     /// The file is already open, in this or another process. Nothing was changed.
-    #[error("the log {} is already open; stop the other process first", path.display())]
     Locked {
         /// Path of the log.
         path: PathBuf,
     },
     /// The log belongs to another node, instance or cluster. Nothing was changed; a retry cannot succeed.
-    #[error("the log {} belongs to {found}, but this is {expected}; put back the log of this node, or {REPLACE}", path.display())]
     Foreign {
         /// Path of the log.
         path: PathBuf,
@@ -59,13 +57,11 @@ pub enum StoreError {
     },
     /// The log existed and is missing. Nothing was created: a node that has lost its vote must not take part in
     /// elections.
-    #[error("the log {} is missing; {REBUILD}", path.display())]
     Missing {
         /// Path of the log.
         path: PathBuf,
     },
     /// A newer release wrote the record. Nothing was changed; a retry cannot succeed.
-    #[error("{record} of the log {} has {what} {found}, which this build does not know; {RUN_OTHER_RELEASE}, or a newer one", path.display())]
     NewerFormat {
         /// Path of the log.
         path: PathBuf,
@@ -77,7 +73,6 @@ pub enum StoreError {
         found: u64,
     },
     /// redb does not support the format of the file. Nothing was changed; a retry cannot succeed.
-    #[error("the log {} is of another file format, or its first page is damaged: {detail}; {RUN_OTHER_RELEASE}; if no other release ever did, {REPLACE}", path.display())]
     OtherFormat {
         /// Path of the log.
         path: PathBuf,
@@ -85,7 +80,6 @@ pub enum StoreError {
         detail: String,
     },
     /// The file has failed its integrity check. Do not use it again; a retry cannot succeed.
-    #[error("the log {} is damaged: {detail}; {REBUILD}", path.display())]
     Damaged {
         /// Path of the log.
         path: PathBuf,
@@ -93,7 +87,6 @@ pub enum StoreError {
         detail: String,
     },
     /// A record is damaged or missing. Do not use the file again; a retry cannot succeed.
-    #[error("{record} of the log {} is damaged: {source}; {REBUILD}", path.display())]
     DamagedRecord {
         /// Path of the log.
         path: PathBuf,
@@ -103,7 +96,6 @@ pub enum StoreError {
         source: CodecError,
     },
     /// An entry in the middle of the log is missing. Do not use the file again; a retry cannot succeed.
-    #[error("entry {index} of the log {} is missing; {REBUILD}", path.display())]
     MissingEntry {
         /// Path of the log.
         path: PathBuf,
@@ -112,7 +104,6 @@ pub enum StoreError {
     },
     /// An entry was purged or truncated before a stream could read it. The log is intact; start a new read at its first
     /// entry.
-    #[error("entry {index} of the log {} was removed while it was being read; read again from where the log begins", path.display())]
     Overtaken {
         /// Path of the log.
         path: PathBuf,
@@ -120,9 +111,6 @@ pub enum StoreError {
         index: u64,
     },
     /// The append would leave a gap or overwrite entries. Nothing was written. This is a bug in the caller.
-    #[error(
-        "an entry with index {found} was appended where index {expected} comes next; nothing was written"
-    )]
     OutOfOrder {
         /// Index of the next entry.
         expected: u64,
@@ -130,9 +118,6 @@ pub enum StoreError {
         found: u64,
     },
     /// The entry exceeds the size limit of the store. Nothing was written; split the command.
-    #[error(
-        "entry {index} has {bytes} bytes encoded, the limit is {limit}; nothing was written, split the command"
-    )]
     TooLarge {
         /// Index of the entry.
         index: u64,
@@ -142,7 +127,6 @@ pub enum StoreError {
         limit: usize,
     },
     /// The codec cannot encode the entry. Nothing was written.
-    #[error("entry {index} cannot be encoded: {source}; nothing was written")]
     Encode {
         /// Index of the entry.
         index: u64,
@@ -150,7 +134,6 @@ pub enum StoreError {
         source: CodecError,
     },
     /// The disk is full. Operations in progress have an unknown outcome. Free some space, then reopen the store.
-    #[error("the disk is full, the log {} cannot grow; make room, the store can then be reopened with nothing lost that was acknowledged. If `df -h` shows free space, check `df -i` and quotas", path.display())]
     Full {
         /// Path of the log.
         path: PathBuf,
@@ -158,7 +141,6 @@ pub enum StoreError {
         source: io::Error,
     },
     /// Reading, writing or syncing failed. Operations in progress have an unknown outcome.
-    #[error("the log {} failed: {source}; check the disk, then restart the node", path.display())]
     Io {
         /// Path of the log.
         path: PathBuf,
@@ -166,14 +148,12 @@ pub enum StoreError {
         source: Box<dyn Error + Send + Sync>,
     },
     /// The store has stopped after an earlier error. This call has changed nothing.
-    #[error("the log is stopped after an earlier error: {cause}")]
     Poisoned {
         /// First error.
         #[source]
         cause: Arc<Self>,
     },
     /// The store has been dropped, but its reader is still in use. This call has changed nothing.
-    #[error("the log {} is closed", path.display())]
     Closed {
         /// Path of the log.
         path: PathBuf,
@@ -181,44 +161,23 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Stable code in kebab case. A poisoned store returns the code of its first error.
-    #[must_use]
-    pub fn code(&self) -> &'static str {
-        match self {
-            Self::Open { .. } => "log-not-opened",
-            Self::Locked { .. } => "log-locked",
-            Self::Foreign { .. } => "log-foreign",
-            Self::Missing { .. } => "log-missing",
-            Self::NewerFormat { .. } => "log-newer-format",
-            Self::OtherFormat { .. } => "log-other-format",
-            Self::Overtaken { .. } => "log-overtaken",
-            Self::Damaged { .. } | Self::DamagedRecord { .. } | Self::MissingEntry { .. } => "log-damaged",
-            Self::OutOfOrder { .. } => "log-out-of-order",
-            Self::TooLarge { .. } => "entry-too-large",
-            Self::Encode { .. } => "entry-not-encodable",
-            Self::Full { .. } => "disk-full",
-            Self::Io { .. } => "log-io",
-            Self::Poisoned { cause } => cause.code(),
-            Self::Closed { .. } => "log-closed",
-        }
-    }
-
     /// Returns whether a file of the log is damaged or missing, so that only a [`salvage`](crate::salvage()) helps.
     ///
     /// Includes [`Self::OtherFormat`], which a flipped bit can cause. A release with another format also changes the
     /// format of the vote's copy, without which there is no salvage.
     #[must_use]
     pub fn is_damage(&self) -> bool {
-        matches!(self.code(), "log-damaged" | "log-missing" | "log-other-format")
-    }
-
-    /// Message of a damage without its remedy, for a caller that has a better one.
-    #[must_use]
-    pub fn without_remedy(&self) -> String {
-        let text = self.to_string();
-        let remedy = text.rfind(REBUILD).or_else(|| text.find(RUN_OTHER_RELEASE));
-        let cause = remedy.and_then(|at| text.get(..at)).unwrap_or(&text);
-        cause.trim_end_matches("; ").to_owned()
+        match self {
+            Self::Poisoned { cause } => cause.is_damage(),
+            error => matches!(
+                error,
+                Self::Missing { .. }
+                    | Self::OtherFormat { .. }
+                    | Self::Damaged { .. }
+                    | Self::DamagedRecord { .. }
+                    | Self::MissingEntry { .. }
+            ),
+        }
     }
 
     /// Returns whether redb only reports that an earlier operation failed.
@@ -317,6 +276,57 @@ impl StoreError {
     }
 }
 
+explain! {
+    impl StoreError -> &'static str {
+        Self::Open { path, source } => LOG_NOT_OPENED("cannot open the log {}: {source}", path.display())
+            remedy("check the path, its permissions and the disk"),
+        Self::Locked { path } => LOG_LOCKED("the log {} is already open", path.display())
+            remedy("stop the other process first"),
+        Self::Foreign { path, expected, found } =>
+            LOG_FOREIGN("the log {} belongs to {found}, but this is {expected}", path.display())
+            remedy("put back the log of this node, or {REPLACE}"),
+        Self::Missing { path } => LOG_MISSING("the log {} is missing", path.display()) remedy("{REBUILD}"),
+        Self::NewerFormat { path, record, what, found } => LOG_NEWER_FORMAT(
+                "{record} of the log {} has {what} {found}, which this build does not know",
+                path.display(),
+            )
+            remedy("{RUN_OTHER_RELEASE}, or a newer one"),
+        Self::OtherFormat { path, detail } => LOG_OTHER_FORMAT(
+                "the log {} is of another file format, or its first page is damaged: {detail}",
+                path.display(),
+            )
+            remedy("{RUN_OTHER_RELEASE}; if no other release ever did, {REPLACE}"),
+        Self::Damaged { path, detail } => LOG_DAMAGED("the log {} is damaged: {detail}", path.display())
+            remedy("{REBUILD}"),
+        Self::DamagedRecord { path, record, source } =>
+            LOG_DAMAGED("{record} of the log {} is damaged: {source}", path.display())
+            remedy("{REBUILD}"),
+        Self::MissingEntry { path, index } =>
+            LOG_DAMAGED("entry {index} of the log {} is missing", path.display())
+            remedy("{REBUILD}"),
+        Self::Overtaken { path, index } =>
+            LOG_OVERTAKEN("entry {index} of the log {} was removed while it was being read", path.display())
+            remedy("read again from where the log begins"),
+        Self::OutOfOrder { expected, found } =>
+            LOG_OUT_OF_ORDER("an entry with index {found} was appended where index {expected} comes next")
+            remedy("nothing was written"),
+        Self::TooLarge { index, bytes, limit } =>
+            ENTRY_TOO_LARGE("entry {index} has {bytes} bytes encoded, the limit is {limit}")
+            remedy("nothing was written, split the command"),
+        Self::Encode { index, source } => ENTRY_NOT_ENCODABLE("entry {index} cannot be encoded: {source}")
+            remedy("nothing was written"),
+        Self::Full { path, .. } => DISK_FULL("the disk is full, the log {} cannot grow", path.display())
+            remedy(
+                "make room, the store can then be reopened with nothing lost that was acknowledged. If \
+                 `df -h` shows free space, check `df -i` and quotas",
+            ),
+        Self::Io { path, source } => LOG_IO("the log {} failed: {source}", path.display())
+            remedy("check the disk, then restart the node"),
+        Self::Poisoned { cause } => from(cause, "the log is stopped after an earlier error: "),
+        Self::Closed { path } => LOG_CLOSED("the log {} is closed", path.display()),
+    }
+}
+
 /// Start of redb's message for a file of a newer redb, which has no error variant of its own.
 const OTHER_FORMAT: &str = "Expected file format version";
 
@@ -373,15 +383,17 @@ impl From<StoreError> for io::Error {
 
 #[cfg(test)]
 mod tests {
+    use rivven_types::Explain as _;
+
     use super::*;
 
     #[test]
     fn a_damage_without_its_remedy_ends_with_its_cause() {
         let path = PathBuf::from("log");
         let missing = StoreError::Missing { path: path.clone() };
-        assert_eq!(missing.without_remedy(), "the log log is missing");
+        assert_eq!(missing.explain().cause, "the log log is missing");
         let detail = "version 9".to_owned();
-        let cause = StoreError::OtherFormat { path, detail }.without_remedy();
+        let cause = StoreError::OtherFormat { path, detail }.explain().cause;
         assert!(cause.ends_with(": version 9"), "{cause}");
     }
 }

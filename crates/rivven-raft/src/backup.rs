@@ -11,6 +11,7 @@ use bytes::Bytes;
 use rivven_raft_client::{ReadError, Refounding, StateMachine, system::System};
 use rivven_raft_store::SnapshotTransfer;
 use rivven_transport_rpc::TaskGroup;
+use rivven_types::explain;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
@@ -32,41 +33,34 @@ pub enum BackupError {
     Read(#[from] ReadError),
     /// The disk of this node has no space for a snapshot, or had none within the last minute. Free some space, or
     /// use another node.
-    #[error(
-        "this node has no disk space for a snapshot: {cause}; free some, back up from another node, or use `--stale`"
-    )]
     NoRoom {
         /// Error of the disk.
         cause: String,
     },
     /// The snapshot was not complete in time. It is still being written; a retry finds it.
-    #[error("the snapshot was not written within {waited:?}; it is still being written, try again later")]
     Timeout {
         /// Time waited.
         waited: Duration,
     },
     /// The state could not be encoded in memory.
-    #[error("the snapshot cannot be encoded: {cause}; ask another node")]
     NotEncoded {
         /// Error of the encoder.
         cause: String,
     },
     /// The node has applied no entry, so it has no state. Ask another node.
-    #[error("this node has no state to back up; ask a node that has its data")]
     Empty,
 }
 
-impl BackupError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Read(error) => error.code(),
-            Self::NoRoom { .. } => "snapshot-not-written",
-            Self::Timeout { .. } => "backup-timeout",
-            Self::NotEncoded { .. } => "snapshot-not-encodable",
-            Self::Empty => "not-ready",
-        }
+explain! {
+    impl BackupError -> &'static str {
+        Self::Read(error) => from(error),
+        Self::NoRoom { cause } => SNAPSHOT_NOT_WRITTEN("this node has no disk space for a snapshot: {cause}")
+            remedy("free some, back up from another node, or use `--stale`"),
+        Self::Timeout { waited } => BACKUP_TIMEOUT("the snapshot was not written within {waited:?}")
+            remedy("it is still being written, try again later"),
+        Self::NotEncoded { cause } => SNAPSHOT_NOT_ENCODABLE("the snapshot cannot be encoded: {cause}")
+            remedy("ask another node"),
+        Self::Empty => NOT_READY("this node has no state to back up") remedy("ask a node that has its data"),
     }
 }
 

@@ -91,6 +91,7 @@ pub mod features {
 /// The data directory of a node, its space, and a simulated disk.
 pub mod storage {
     pub use crate::snapshots::rate::MIN_SNAPSHOT_RATE;
+    pub use rivven_raft_client::StorageError;
     pub use rivven_raft_store::{
         DiskPace, DiskReserve, DiskStats, DiskUsage, LogActivity, NodeDir, NodeDirError, PartialDir,
         SimulatedDisk, SnapshotError, StoreError,

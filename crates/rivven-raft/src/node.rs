@@ -39,7 +39,7 @@ use rivven_raft_client::{
 };
 use rivven_raft_store::{LogActivity, NodeDir};
 use rivven_transport_rpc::{CallCtx, PeerStatus, Rejection, Supervisor, Transport, identity::Rights};
-use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
+use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr, codes};
 use tokio::sync::{Semaphore, watch};
 
 use self::{
@@ -176,7 +176,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// The node, unless it has stopped.
 pub(crate) fn running(node: &Weak<Inner>) -> Result<Arc<Inner>, Rejection> {
     let node = node.upgrade().filter(|node| node.stop_reason().is_none());
-    node.ok_or_else(|| Rejection::new("not-running", "the Raft node of this process has stopped"))
+    node.ok_or_else(|| Rejection::new(codes::NOT_RUNNING, "the Raft node of this process has stopped"))
 }
 
 impl<S: StateMachine> Clone for RaftNode<S> {

@@ -24,7 +24,7 @@ use openraft::{
 };
 use rivven_raft_client::{Refounding, system::SystemCommand};
 use rivven_raft_store::{NodeDirError, SnapshotError, StoreError};
-use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
+use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr, codes, explain};
 
 use crate::types::{
     LogEntry, LogId, Member, Membership, StoredMembership, TypeConfig, log_id, term_of, vote,
@@ -43,12 +43,15 @@ pub use self::{
 /// with the term, is above 2^20.
 const TERM_GAP: u64 = 1 << 14;
 
+/// Remedy for a damaged log that other voters can refill.
+const START_TO_REFILL: &str =
+    "start the node: it sets the log aside, keeps what is readable, and gets the rest from the leader";
+
 /// Error of an offline operation. Nothing was changed unless a variant says so.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OfflineError {
     /// The backup cannot be read. Check the path and its permissions.
-    #[error("cannot read the backup {}: {source}; check the path, its permissions and the disk", path.display())]
     BackupUnreadable {
         /// Path of the backup.
         path: PathBuf,
@@ -56,7 +59,6 @@ pub enum OfflineError {
         source: io::Error,
     },
     /// The backup is damaged or incomplete. Use another copy of it, or an older one.
-    #[error("the backup {} is damaged: {detail}; use another copy of it, or an older backup", path.display())]
     BackupDamaged {
         /// Path of the backup.
         path: PathBuf,
@@ -64,7 +66,6 @@ pub enum OfflineError {
         detail: String,
     },
     /// The backup is compressed. Decompress it.
-    #[error("the backup {} is compressed with {program}; decompress it, or pipe it in: `{program} -dc FILE | rivven-node snapshot verify -`", path.display())]
     #[non_exhaustive]
     BackupCompressed {
         /// Path of the backup.
@@ -74,7 +75,6 @@ pub enum OfflineError {
     },
     /// The signature of the backup does not prove that a node of its cluster wrote it. Use another copy, or the
     /// `ca.pem` of that cluster.
-    #[error("the backup {} is not authentic: {cause}; use another copy of it, or the ca.pem of the cluster that it is from", path.display())]
     #[cfg(feature = "signed-backups")]
     BackupNotAuthentic {
         /// Path of the backup.
@@ -83,14 +83,12 @@ pub enum OfflineError {
         cause: rivven_transport_pki::identity::SignatureError,
     },
     /// The backup has no signature, so nobody knows who wrote it. Use a signed one, or accept the risk.
-    #[error("the backup {} has no signature: it was written without one, or somebody removed it; use another copy, or restore it with `--unsigned` if you trust everybody who could write to it", path.display())]
     BackupNotSigned {
         /// Path of the backup.
         path: PathBuf,
     },
     /// The backup is intact, but this release cannot decode its state. Use the release that made it, or a newer
     /// one.
-    #[error("the backup {} is intact, but this release cannot restore it: {cause}; use the release that made it, or a newer one", path.display())]
     BackupNotUnderstood {
         /// Path of the backup.
         path: PathBuf,
@@ -99,7 +97,6 @@ pub enum OfflineError {
     },
     /// The backup belongs to the cluster that it is to be restored as. Create a new cluster with its own
     /// certificates, restore the lost one in place, or recover the existing one.
-    #[error("the backup {} is of cluster {cluster}, and so are these certificates: add --keep-certificates if that cluster is lost, or make certificates for a new one with `rivven-node cert init`", path.display())]
     SameCluster {
         /// Path of the backup.
         path: PathBuf,
@@ -116,9 +113,6 @@ pub enum OfflineError {
     #[error(transparent)]
     Log(#[from] StoreError),
     /// The log is damaged, and other voters can refill it. Start the node.
-    #[error(
-        "{cause}; start the node: it sets the log aside, keeps what is readable, and gets the rest from the leader"
-    )]
     LogRefillable {
         /// Code of the damage.
         code: &'static str,
@@ -126,14 +120,12 @@ pub enum OfflineError {
         cause: String,
     },
     /// The log is damaged from its beginning, and there is no snapshot. Restore a backup.
-    #[error("no entry of the damaged log in {} is readable, and there is no snapshot; restore a backup", path.display())]
     NothingReadable {
         /// Path of the data directory.
         path: PathBuf,
     },
     /// The snapshots of the data directory do not reach up to its log, so the state is incomplete. Recover another
     /// surviving node, or restore a backup.
-    #[error("no whole snapshot in {} reaches its log, which begins behind entry {purged}; recover another survivor, or restore a backup", path.display())]
     NoState {
         /// Path of the data directory.
         path: PathBuf,
@@ -141,42 +133,77 @@ pub enum OfflineError {
         purged: u64,
     },
     /// The node's log does not contain it as a member: it never joined, or was removed.
-    #[error(
-        "node {node} is not a member according to its own log, so it has none of the cluster's data; use the data directory of a surviving member, or restore a backup"
-    )]
     NoMember {
         /// Id of the node.
         node: NodeId,
     },
     /// The node is already the only voter, so it has a quorum. Start it.
-    #[error("node {node} is the only voter according to its own log, so it has a quorum; start it")]
     NotNeeded {
         /// Id of the node.
         node: NodeId,
     },
 }
 
-impl OfflineError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &'static str {
-        match self {
-            Self::BackupUnreadable { .. } => "backup-unreadable",
-            Self::BackupDamaged { .. } => "backup-damaged",
-            Self::BackupCompressed { .. } => "backup-compressed",
-            #[cfg(feature = "signed-backups")]
-            Self::BackupNotAuthentic { .. } => "backup-not-authentic",
-            Self::BackupNotSigned { .. } => "backup-not-signed",
-            Self::BackupNotUnderstood { .. } => "backup-not-understood",
-            Self::SameCluster { .. } => "restore-same-cluster",
-            Self::Dir(error) => error.code(),
-            Self::Snapshot(error) => error.code(),
-            Self::Log(error) => error.code(),
-            Self::LogRefillable { code, .. } => code,
-            Self::NoState { .. } | Self::NothingReadable { .. } => "recover-no-state",
-            Self::NoMember { .. } => "recover-no-member",
-            Self::NotNeeded { .. } => "recover-not-needed",
-        }
+explain! {
+    impl OfflineError -> &'static str {
+        Self::BackupUnreadable { path, source } =>
+            BACKUP_UNREADABLE("cannot read the backup {}: {source}", path.display())
+            remedy("check the path, its permissions and the disk"),
+        Self::BackupDamaged { path, detail } =>
+            BACKUP_DAMAGED("the backup {} is damaged: {detail}", path.display())
+            remedy("use another copy of it, or an older backup"),
+        Self::BackupCompressed { path, program } =>
+            BACKUP_COMPRESSED("the backup {} is compressed with {program}", path.display())
+            remedy("decompress it, or pipe it in: `{program} -dc FILE | rivven-node snapshot verify -`"),
+        #[cfg(feature = "signed-backups")]
+        Self::BackupNotAuthentic { path, cause } =>
+            BACKUP_NOT_AUTHENTIC("the backup {} is not authentic: {cause}", path.display())
+            remedy("use another copy of it, or the ca.pem of the cluster that it is from"),
+        Self::BackupNotSigned { path } => BACKUP_NOT_SIGNED(
+                "the backup {} has no signature: it was written without one, or somebody removed it",
+                path.display(),
+            )
+            remedy(
+                "use another copy, or restore it with `--unsigned` if you trust everybody who could write \
+                 to it",
+            ),
+        Self::BackupNotUnderstood { path, cause } => BACKUP_NOT_UNDERSTOOD(
+                "the backup {} is intact, but this release cannot restore it: {cause}",
+                path.display(),
+            )
+            remedy("use the release that made it, or a newer one"),
+        Self::SameCluster { path, cluster } => RESTORE_SAME_CLUSTER(
+                "the backup {} is of cluster {cluster}, and so are these certificates: add \
+                 --keep-certificates if that cluster is lost, or make certificates for a new one with \
+                 `rivven-node cert init`",
+                path.display(),
+            ),
+        Self::Dir(error) => from(error),
+        Self::Snapshot(error) => from(error),
+        Self::Log(error) => from(error),
+        Self::LogRefillable { code, cause } if *code == codes::LOG_MISSING =>
+            LOG_MISSING("{cause}") remedy("{START_TO_REFILL}"),
+        Self::LogRefillable { code, cause } if *code == codes::LOG_OTHER_FORMAT =>
+            LOG_OTHER_FORMAT("{cause}") remedy("{START_TO_REFILL}"),
+        Self::LogRefillable { cause, .. } => LOG_DAMAGED("{cause}") remedy("{START_TO_REFILL}"),
+        Self::NothingReadable { path } => RECOVER_NO_STATE(
+                "no entry of the damaged log in {} is readable, and there is no snapshot",
+                path.display(),
+            )
+            remedy("restore a backup"),
+        Self::NoState { path, purged } => RECOVER_NO_STATE(
+                "no whole snapshot in {} reaches its log, which begins behind entry {purged}",
+                path.display(),
+            )
+            remedy("recover another survivor, or restore a backup"),
+        Self::NoMember { node } => RECOVER_NO_MEMBER(
+                "node {node} is not a member according to its own log, so it has none of the cluster's \
+                 data",
+            )
+            remedy("use the data directory of a surviving member, or restore a backup"),
+        Self::NotNeeded { node } =>
+            RECOVER_NOT_NEEDED("node {node} is the only voter according to its own log, so it has a quorum")
+            remedy("start it"),
     }
 }
 

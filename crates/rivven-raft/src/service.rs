@@ -30,7 +30,7 @@ use rivven_raft_client::{
     wire::{CheckRelay, HeldReply, Members, ProposeMany, Query, RelayProposals, RelayQuery, Stay},
 };
 use rivven_transport_rpc::{Caller, Method, Rejection, Router};
-use rivven_types::NodeId;
+use rivven_types::{NodeId, codes};
 use tokio::time::Instant;
 
 use crate::{
@@ -151,7 +151,7 @@ fn may_vote(node: &Inner) -> Result<(), Rejection> {
         return Ok(());
     }
     let message = "the node has just started and does not vote until earlier leases have expired";
-    Err(Rejection::new("lease-from-before", message))
+    Err(Rejection::new(codes::LEASE_FROM_BEFORE, message))
 }
 
 async fn vote(
@@ -280,7 +280,7 @@ async fn membership(
     if let WireAsk::Join(request) = &ask {
         if (request.node, request.instance) != (caller.peer.node, caller.peer.instance) {
             let text = "the request names another node or data directory than its sender";
-            return Err(Rejection::new("sender-mismatch", text));
+            return Err(Rejection::new(codes::SENDER_MISMATCH, text));
         }
         let is_new = !node.source.has_member(request.node);
         if let Some(refusal) = node.abandoned.explained().filter(|_| is_new) {
@@ -309,7 +309,7 @@ async fn membership(
     }
     if !node.source.has_member(caller.peer.node) {
         let text = "the sender is not a member and may only ask to join";
-        return Err(Rejection::new("not-a-member", text));
+        return Err(Rejection::new(codes::NOT_A_MEMBER, text));
     }
     Ok(node.driver.answer(&ask).await)
 }

@@ -6,7 +6,7 @@ mod watch;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use rivven_types::NodeId;
+use rivven_types::{NodeId, explain};
 
 pub use self::watch::{RaftWatch, StatusChange, StatusUpdate};
 pub(crate) use self::{
@@ -124,7 +124,6 @@ pub struct Leadership {
 
 /// Error of waiting for a leader: none was found in time.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("node {node} saw no leader within {waited:?}; a quorum of voters must run and reach each other")]
 #[non_exhaustive]
 pub struct NoLeader {
     /// Id of the node that waited.
@@ -133,10 +132,9 @@ pub struct NoLeader {
     pub waited: Duration,
 }
 
-impl NoLeader {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        "no-leader"
+explain! {
+    impl NoLeader -> &'static str {
+        Self { node, waited } => NO_LEADER("node {node} saw no leader within {waited:?}")
+            remedy("a quorum of voters must run and reach each other"),
     }
 }

@@ -21,7 +21,7 @@ use futures_util::FutureExt;
 use rivven_transport_rpc::{
     CallCtx, CallError, Method, Outcome, TaskGroup, Transport, internal::FailedAttempts,
 };
-use rivven_types::{NodeId, PeerAddr};
+use rivven_types::{NodeId, PeerAddr, codes, explain};
 use tokio::time::Instant;
 
 use self::{
@@ -108,7 +108,6 @@ impl Drop for Inner {
 /// Error when connecting: no node of the group answered, one has refused the certificate, or all have too many
 /// clients. Nothing was changed.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{}", self.text())]
 #[non_exhaustive]
 pub struct ConnectError {
     /// Time waited.
@@ -120,27 +119,13 @@ pub struct ConnectError {
     is_full: bool,
 }
 
-impl ConnectError {
-    fn text(&self) -> String {
-        let Self { waited, cause, .. } = self;
-        if self.is_revoked || self.is_full {
-            return cause.clone();
-        }
-        format!(
-            "no node of the cluster answered within {waited:?}: {cause}; check the addresses and the certificate"
-        )
-    }
-
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        if self.is_revoked {
-            "certificate-revoked"
-        } else if self.is_full {
-            "too-many-clients"
-        } else {
-            "no-node-answered"
-        }
+explain! {
+    impl ConnectError -> &'static str {
+        Self { is_revoked: true, cause, .. } => CERTIFICATE_REVOKED("{cause}"),
+        Self { is_full: true, cause, .. } => TOO_MANY_CLIENTS("{cause}"),
+        Self { waited, cause, .. } =>
+            NO_NODE_ANSWERED("no node of the cluster answered within {waited:?}: {cause}")
+            remedy("check the addresses and the certificate"),
     }
 }
 
@@ -323,11 +308,11 @@ impl<S: StateMachine> Client<S> {
             let error = match unless_replaced(call, given_up).await {
                 Some(Ok(answer)) => return Ok(answer),
                 // A node that refuses a call can still be the leader.
-                Some(Err(CallError::Rejected(refusal))) if refusal.code != "shutting-down" => {
+                Some(Err(CallError::Rejected(refusal))) if refusal.code != codes::SHUTTING_DOWN => {
                     return Err(attempts.error(CallError::Rejected(refusal)));
                 }
                 Some(Err(error)) => {
-                    if stand_in.is_none() && error.code() == "shutting-down" {
+                    if stand_in.is_none() && error.code() == codes::SHUTTING_DOWN {
                         stand_ins = search.others(node);
                     }
                     search.call_failed(node, &error);

@@ -6,15 +6,9 @@ use std::{fmt, time::Duration};
 
 use rivven_kv::{KvReadError, Refusal};
 use rivven_transport_rpc::Outcome;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, codes, explain};
 
 use crate::{SessionId, limits::ProposalLimits, system::SystemResponse};
-
-/// Code of a request that a node refuses because a recovery has given up its history.
-pub const CLUSTER_RECOVERED: &str = "cluster-recovered";
-
-/// Code of refusals between two clusters under one certificate authority.
-pub const OTHER_FOUNDING: &str = "other-founding";
 
 /// Reason why `node` did not answer as the leader, with the leader that it follows.
 pub fn not_leader(node: NodeId, leader: Option<NodeId>) -> String {
@@ -34,7 +28,6 @@ pub fn leader_replaced(leader: NodeId) -> String {
 #[non_exhaustive]
 pub enum ProposeError {
     /// The encoded command exceeds the limit. Not applied; split it.
-    #[error("the command has {size} bytes, the fixed limit is {limit}; split it")]
     TooLarge {
         /// Encoded size.
         size: usize,
@@ -42,17 +35,10 @@ pub enum ProposeError {
         limit: usize,
     },
     /// The state machine's [`check`](crate::StateMachine::check) refused the command. Not applied; correct it.
-    #[error("the command was refused: {0}")]
     Refused(Refusal),
     /// Too many proposals are in flight on this node or on the leader. Not applied; back off and repeat.
-    #[error(
-        "too many proposals in flight (the fixed limit is {} or {} MiB), or more large ones than the links and disks carry in time; back off and repeat",
-        ProposalLimits::MAX_COUNT,
-        ProposalLimits::MAX_BYTES >> 20
-    )]
     Overloaded,
     /// No leader could be reached before the deadline. Not applied; repeat once there is a leader.
-    #[error("no leader accepted the proposal within {waited:?}: {cause}")]
     NoLeader {
         /// Time waited.
         waited: Duration,
@@ -61,13 +47,11 @@ pub enum ProposeError {
     },
     /// The disk of this node is full. Not applied; propose through another node, or repeat once the disk has space.
     /// The node then resumes by itself.
-    #[error("this node accepts no proposals: {cause}")]
     DiskFull {
         /// The write that failed.
         cause: String,
     },
     /// The node has stopped. Not applied.
-    #[error("the node has stopped: {cause}")]
     Stopped {
         /// Reason of the stop.
         cause: String,
@@ -75,7 +59,6 @@ pub enum ProposeError {
     /// The session has expired, or the number of this proposal is too old. This attempt was not applied, but an
     /// earlier one with the same id may have been. Open a new session; read before repeating a command that is not
     /// idempotent.
-    #[error("session {session} cannot be used: {cause}; open a new one, and read before repeating")]
     SessionLost {
         /// Id of the session.
         session: SessionId,
@@ -84,7 +67,6 @@ pub enum ProposeError {
     },
     /// The command may have been applied, or may still be applied later. Read before repeating a command that is
     /// not idempotent.
-    #[error("the outcome is unknown: {cause}")]
     Unknown {
         /// Event that interrupted the wait.
         cause: String,
@@ -105,20 +87,28 @@ impl ProposeError {
             Self::Unknown { .. } | Self::SessionLost { .. } => Outcome::Unknown,
         }
     }
+}
 
-    /// Stable code in kebab case, listed in `docs/errors.md`. The code of a refusal is in the [`Refusal`].
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::TooLarge { .. } => "command-too-large",
-            Self::Refused(_) => "command-refused",
-            Self::Overloaded => "overloaded",
-            Self::NoLeader { .. } => "no-leader",
-            Self::DiskFull { .. } => "disk-full",
-            Self::Stopped { .. } => "stopped",
-            Self::SessionLost { .. } => "session-lost",
-            Self::Unknown { .. } => "unknown-outcome",
-        }
+explain! {
+    impl ProposeError -> &'static str, Outcome {
+        Self::TooLarge { size, limit } =>
+            COMMAND_TOO_LARGE("the command has {size} bytes, the fixed limit is {limit}")
+            remedy("split it"),
+        Self::Refused(refusal) => COMMAND_REFUSED("the command was refused: ") because(refusal),
+        Self::Overloaded => OVERLOADED(
+                "too many proposals in flight (the fixed limit is {} or {} MiB), or more large ones than \
+                 the links and disks carry in time",
+                ProposalLimits::MAX_COUNT,
+                ProposalLimits::MAX_BYTES >> 20,
+            )
+            remedy("back off and repeat"),
+        Self::NoLeader { waited, cause } =>
+            NO_LEADER("no leader accepted the proposal within {waited:?}: {cause}"),
+        Self::DiskFull { cause } => DISK_FULL("this node accepts no proposals: {cause}"),
+        Self::Stopped { cause } => STOPPED("the node has stopped: {cause}"),
+        Self::SessionLost { session, cause } => SESSION_LOST("session {session} cannot be used: {cause}")
+            remedy("open a new one, and read before repeating"),
+        Self::Unknown { cause } => UNKNOWN_OUTCOME("the outcome is unknown: {cause}"),
     }
 }
 
@@ -136,7 +126,6 @@ impl SystemResponse {
 #[non_exhaustive]
 pub enum ReadError {
     /// No leader confirmed its leadership before the deadline. Repeat, or use a stale read.
-    #[error("no leader confirmed the read within {waited:?}: {cause}")]
     NoLeader {
         /// Time waited.
         waited: Duration,
@@ -144,9 +133,6 @@ pub enum ReadError {
         cause: String,
     },
     /// This node did not apply the log far enough before the deadline. Repeat, or read on another node.
-    #[error(
-        "this node has applied the log to {applied:?}, the read needs {needed}; repeat or read elsewhere"
-    )]
     Behind {
         /// Index up to which this node has applied the log.
         applied: Option<u64>,
@@ -154,52 +140,46 @@ pub enum ReadError {
         needed: u64,
     },
     /// The state machine refused the query. Correct the query.
-    #[error("the query was refused: {0}")]
     Refused(Refusal),
     /// The requested revision of the key-value store is no longer kept, or does not exist yet.
     #[error(transparent)]
     Revision(KvReadError),
     /// The disk of this node is full, so it does not follow the leader. Read on another node, or use a stale read.
-    #[error("this node answers only stale reads: {cause}")]
     DiskFull {
         /// The write that failed.
         cause: String,
     },
     /// A recovery has given up the history of the node. Read on the recovered nodes, or use a stale read.
-    #[error("{cause}")]
     Abandoned {
         /// Nodes concerned, and the remedy.
         cause: String,
     },
     /// The nodes belong to another cluster than the one that this client has used, or give way to another cluster with
     /// the same certificate authority. An operator must decide which one is kept.
-    #[error("{cause}")]
     OtherFounding {
         /// The two foundings, and the remedy.
         cause: String,
     },
     /// The node has stopped.
-    #[error("the node has stopped: {cause}")]
     Stopped {
         /// Reason of the stop.
         cause: String,
     },
 }
 
-impl ReadError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::NoLeader { .. } => "no-leader",
-            Self::Behind { .. } => "behind",
-            Self::Refused(_) => "query-refused",
-            Self::Revision(error) => error.code(),
-            Self::Abandoned { .. } => CLUSTER_RECOVERED,
-            Self::OtherFounding { .. } => OTHER_FOUNDING,
-            Self::DiskFull { .. } => "disk-full",
-            Self::Stopped { .. } => "stopped",
-        }
+explain! {
+    impl ReadError -> &'static str {
+        Self::NoLeader { waited, cause } =>
+            NO_LEADER("no leader confirmed the read within {waited:?}: {cause}"),
+        Self::Behind { applied, needed } =>
+            BEHIND("this node has applied the log to {applied:?}, the read needs {needed}")
+            remedy("repeat or read elsewhere"),
+        Self::Refused(refusal) => QUERY_REFUSED("the query was refused: ") because(refusal),
+        Self::Revision(error) => from(error),
+        Self::DiskFull { cause } => DISK_FULL("this node answers only stale reads: {cause}"),
+        Self::Abandoned { cause } => CLUSTER_RECOVERED("{cause}"),
+        Self::OtherFounding { cause } => OTHER_FOUNDING("{cause}"),
+        Self::Stopped { cause } => STOPPED("the node has stopped: {cause}"),
     }
 }
 
@@ -260,9 +240,9 @@ pub fn read_error(
         code, message: cause, ..
     }: Refusal,
 ) -> ReadError {
-    match code.as_str() {
-        CLUSTER_RECOVERED => ReadError::Abandoned { cause },
-        OTHER_FOUNDING => ReadError::OtherFounding { cause },
+    match codes::find(&code) {
+        Some(codes::CLUSTER_RECOVERED) => ReadError::Abandoned { cause },
+        Some(codes::OTHER_FOUNDING) => ReadError::OtherFounding { cause },
         _ => ReadError::Stopped { cause },
     }
 }

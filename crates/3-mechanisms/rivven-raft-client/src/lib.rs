@@ -25,7 +25,7 @@ pub use config::RaftConfig;
 pub use consistency::{Consistency, Read};
 pub use error::{
     ProposeError, ReadError,
-    node::{FinalizeError, InitializeError, StartError, TransferError},
+    node::{FinalizeError, InitializeError, StartError, StorageError, TransferError},
 };
 pub use machine::{ApplyCtx, CLIENT_SESSIONS, ClientLimits, StateMachine, numbering::REFOUNDING_GAP};
 pub use observer::{CommandObserver, ObservedCommand, ObservedResult, OwnChange};

@@ -6,6 +6,7 @@ use std::{fmt, io};
 
 use rivven_kv::{KvStore, Refusal};
 use rivven_transport_rpc::identity::{KeyGrants, Role};
+use rivven_types::codes;
 use serde::{Serialize, de::DeserializeOwned};
 
 use self::numbering::continue_at;
@@ -144,7 +145,7 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
     /// Reason of the refusal. The default refuses every query.
     fn query(&self, _role: Role, _query: &[u8]) -> Result<Vec<u8>, Refusal> {
         let message = "this state machine answers no queries; read on a node";
-        Err(Refusal::new("no-queries", message))
+        Err(Refusal::new(codes::NO_QUERIES, message))
     }
 
     /// Key-value store whose answers [`Self::query`] returns unchanged, and that `AsRef<KvStore>` gives. Default: `None`.
@@ -348,5 +349,5 @@ pub fn not_allowed(role: Option<Role>) -> Refusal {
     let role = role.map_or("none", Role::as_str);
     let message =
         format!("the role of the certificate ({role}) does not allow this; use another certificate");
-    Refusal::new("role-not-allowed", message)
+    Refusal::new(codes::ROLE_NOT_ALLOWED, message)
 }

@@ -3,6 +3,7 @@
 pub mod wire;
 
 use rivven_kv::{KvEntry, KvEvent, KvReadError, MAX_HISTORY_BYTES, MAX_HISTORY_EVENTS, Refusal};
+use rivven_types::explain;
 
 use crate::ReadError;
 
@@ -45,42 +46,36 @@ pub enum KvWatchError {
     /// The next changes are no longer in the history: the reader was too slow, or this node installed a newer
     /// snapshot. A slow reader can also get this error between two parts of a [`KvUpdate::Snapshot`]; it must then
     /// discard the earlier parts. Start again with [`WatchFrom::Current`].
-    #[error(
-        "the history before revision {oldest} is compacted; watch again from the current state (the history has \
-         fixed limits of {MAX_HISTORY_EVENTS} changes and {} MiB)",
-        MAX_HISTORY_BYTES >> 20
-    )]
     Compacted {
         /// Oldest readable revision. Later changes can be watched.
         oldest: u64,
     },
     /// The node has stopped. Continue on another node, from the revision after the last one received.
-    #[error("the node has stopped; continue the watch on another node")]
     Stopped,
     /// Changes may be committed that the watch does not receive: its node has had no quorum for about 6 s, or has
     /// applied none of the waiting committed entries for 3 s, or a client has found no node with a quorum in time. Call
     /// again to resume at the same position, or continue on another node.
-    #[error("the watch receives no changes: {cause}; call it again to resume")]
     Lost {
         /// State of the node, or of those that a client has asked.
         cause: String,
     },
     /// A client's watch was refused, because of the role in its certificate, or because the nodes have another
     /// history (`other-founding`).
-    #[error("the watch was refused: {0}")]
     Refused(Refusal),
 }
 
-impl KvWatchError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &str {
-        match self {
-            Self::Compacted { .. } => "compacted",
-            Self::Stopped => "stopped",
-            Self::Lost { .. } => "watch-lost",
-            Self::Refused(refusal) => &refusal.code,
-        }
+explain! {
+    impl KvWatchError -> &str {
+        Self::Compacted { oldest } => COMPACTED("the history before revision {oldest} is compacted")
+            remedy(
+                "watch again from the current state (the history has fixed limits of {MAX_HISTORY_EVENTS} \
+                 changes and {} MiB)",
+                MAX_HISTORY_BYTES >> 20,
+            ),
+        Self::Stopped => STOPPED("the node has stopped") remedy("continue the watch on another node"),
+        Self::Lost { cause } => WATCH_LOST("the watch receives no changes: {cause}")
+            remedy("call it again to resume"),
+        Self::Refused(refusal) => from(refusal, "the watch was refused: "),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Static limits of commands, checked without the store's state.
 
 use bytes::Bytes;
+use rivven_types::codes;
 
 use crate::{
     KeyRange, KvCommand, KvOp, KvTxn, Lifetime, Refusal,
@@ -47,7 +48,7 @@ fn check_txn(txn: &KvTxn) -> Result<(), Refusal> {
     if most > MAX_TXN_OPS {
         let message =
             format!("{most} comparisons or operations, the fixed limit is {MAX_TXN_OPS}; split them");
-        return Err(Refusal::new("operations-out-of-range", message));
+        return Err(Refusal::new(codes::OPERATIONS_OUT_OF_RANGE, message));
     }
     check_txn_entries(txn)
 }
@@ -78,7 +79,7 @@ fn check_put(key: &str, value: &Bytes, lifetime: Lifetime) -> Result<(), Refusal
 
 fn check_key(key: &str) -> Result<(), Refusal> {
     if key.is_empty() {
-        return Err(Refusal::new("empty-key", "the key is empty; give it a name"));
+        return Err(Refusal::new(codes::EMPTY_KEY, "the key is empty; give it a name"));
     }
     check_key_len(key)
 }
@@ -89,7 +90,7 @@ fn check_key_len(key: &str) -> Result<(), Refusal> {
             "the key has {} bytes, the fixed limit is {MAX_KEY_BYTES}; shorten it",
             key.len()
         );
-        return Err(Refusal::new("key-too-long", message));
+        return Err(Refusal::new(codes::KEY_TOO_LONG, message));
     }
     Ok(())
 }
@@ -107,7 +108,7 @@ fn check_value(value: &Bytes) -> Result<(), Refusal> {
             "the value has {} bytes, the fixed limit is {MAX_VALUE_BYTES}; split it or store a reference",
             value.len()
         );
-        return Err(Refusal::new("value-too-large", message));
+        return Err(Refusal::new(codes::VALUE_TOO_LARGE, message));
     }
     Ok(())
 }
@@ -120,5 +121,5 @@ fn check_ttl(ttl_ms: u64) -> Result<(), Refusal> {
         "a time to live of {ttl_ms} ms is not within {MIN_LEASE_TTL_MS} to {MAX_LEASE_TTL_MS} ms, a fixed \
          range; choose one that is"
     );
-    Err(Refusal::new("ttl-out-of-range", message))
+    Err(Refusal::new(codes::TTL_OUT_OF_RANGE, message))
 }

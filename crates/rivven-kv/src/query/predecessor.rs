@@ -1,6 +1,6 @@
 //! Query for the key of a range that was created last before another one, as a contender for a lock needs it.
 
-use rivven_types::internal::encoding;
+use rivven_types::{codes, internal::encoding};
 use serde::{Deserialize, Serialize};
 
 use crate::{KeyRange, KvEntry, KvStore, MAX_LEASES, Refusal};
@@ -49,7 +49,7 @@ impl PredecessorQuery {
         let found = self.search(store.revision(), entries.by_ref().take(MAX_LEASES));
         if entries.next().is_some() {
             let message = format!("the range has more than {MAX_LEASES} keys; list it in pages");
-            return Err(Refusal::new("malformed-request", message));
+            return Err(Refusal::new(codes::MALFORMED_REQUEST, message));
         }
         Ok(found)
     }

@@ -1,5 +1,7 @@
 //! Leases belong to the client that has created them.
 
+use rivven_types::codes;
+
 use crate::{KvCommand, KvOp, KvQuotas, KvResponse, KvStore, LeaseId, Lifetime, Refusal};
 
 impl KvCommand {
@@ -53,7 +55,7 @@ impl KvStore {
         match self.leases.get(lease) {
             Some((found, _)) if !self.owners.is_counted_as(owner, found.owner) => {
                 let message = format!("lease {lease} belongs to another client; create one of your own");
-                Err(Refusal::new("lease-not-owned", message))
+                Err(Refusal::new(codes::LEASE_NOT_OWNED, message))
             }
             Some(_) | None => Ok(()),
         }

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_types::ClusterId;
+use rivven_types::{ClusterId, explain};
 
 use crate::codec::CodecError;
 
@@ -14,7 +14,6 @@ use crate::codec::CodecError;
 #[non_exhaustive]
 pub enum SnapshotError {
     /// The disk, or the state machine while it wrote the snapshot, failed. Nothing was kept. Fix the cause, then retry.
-    #[error("the snapshot {} failed: {source}; check the disk and its free space", path.display())]
     Io {
         /// Path of the snapshot.
         path: PathBuf,
@@ -22,7 +21,6 @@ pub enum SnapshotError {
         source: io::Error,
     },
     /// The disk is full, so the snapshots cannot be opened. Nothing was changed. Free some space, then retry.
-    #[error("the disk is full, the snapshots in {} cannot be opened; make room there, then start the node again", path.display())]
     Full {
         /// Path of the directory.
         path: PathBuf,
@@ -30,7 +28,6 @@ pub enum SnapshotError {
         source: io::Error,
     },
     /// The file is damaged or incomplete. Nothing was kept. Use an older snapshot, or that of a peer.
-    #[error("the snapshot {} is damaged: {detail}; an older one or that of a peer takes its place", path.display())]
     Damaged {
         /// Path of the snapshot.
         path: PathBuf,
@@ -38,7 +35,6 @@ pub enum SnapshotError {
         detail: String,
     },
     /// A newer release wrote the file, which remains unchanged. A retry cannot succeed.
-    #[error("the snapshot {} has {what} {found}, which this build does not know; run the release that wrote it, or a newer one", path.display())]
     NewerFormat {
         /// Path of the snapshot.
         path: PathBuf,
@@ -48,7 +44,6 @@ pub enum SnapshotError {
         found: u64,
     },
     /// The file belongs to another cluster, and remains unchanged. A retry cannot succeed.
-    #[error("the snapshot {} belongs to cluster {found}, but this node is of cluster {expected}; put back the data directory of this cluster", path.display())]
     Foreign {
         /// Path of the snapshot.
         path: PathBuf,
@@ -59,7 +54,6 @@ pub enum SnapshotError {
     },
     /// A peer's snapshot ends before the log of this node starts. Nothing was kept. Try another peer, or the same one
     /// later.
-    #[error("the snapshot {} reaches entry {}, but the log begins behind entry {needed}; another peer may have a newer one", path.display(), found.map_or_else(|| "none".to_owned(), |index| index.to_string()))]
     TooOld {
         /// Path of the snapshot.
         path: PathBuf,
@@ -69,33 +63,48 @@ pub enum SnapshotError {
         needed: u64,
     },
     /// Another snapshot is being received or restored. Nothing was changed. Retry when that is finished.
-    #[error("another snapshot is on its way in; retry once it has arrived")]
     Busy,
     /// The codec cannot encode the membership. Nothing was written.
-    #[error("the snapshot header cannot be encoded: {0}; nothing was written")]
     Encode(#[source] CodecError),
 }
 
 impl SnapshotError {
-    /// Stable code in kebab case.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Io { .. } => "snapshot-io",
-            Self::Full { .. } => "disk-full",
-            Self::Damaged { .. } => "snapshot-damaged",
-            Self::NewerFormat { .. } => "snapshot-newer-format",
-            Self::Foreign { .. } => "snapshot-foreign",
-            Self::TooOld { .. } => "snapshot-too-old",
-            Self::Busy => "snapshot-busy",
-            Self::Encode(_) => "snapshot-not-encodable",
-        }
-    }
-
     /// Adds the path to an error of the operating system.
     pub(super) fn at(path: &Path) -> impl FnOnce(io::Error) -> Self + use<> {
         let path = path.to_path_buf();
         |source| Self::Io { path, source }
+    }
+}
+
+explain! {
+    impl SnapshotError -> &'static str {
+        Self::Io { path, source } => SNAPSHOT_IO("the snapshot {} failed: {source}", path.display())
+            remedy("check the disk and its free space"),
+        Self::Full { path, .. } =>
+            DISK_FULL("the disk is full, the snapshots in {} cannot be opened", path.display())
+            remedy("make room there, then start the node again"),
+        Self::Damaged { path, detail } =>
+            SNAPSHOT_DAMAGED("the snapshot {} is damaged: {detail}", path.display())
+            remedy("an older one or that of a peer takes its place"),
+        Self::NewerFormat { path, what, found } => SNAPSHOT_NEWER_FORMAT(
+                "the snapshot {} has {what} {found}, which this build does not know",
+                path.display(),
+            )
+            remedy("run the release that wrote it, or a newer one"),
+        Self::Foreign { path, expected, found } => SNAPSHOT_FOREIGN(
+                "the snapshot {} belongs to cluster {found}, but this node is of cluster {expected}",
+                path.display(),
+            )
+            remedy("put back the data directory of this cluster"),
+        Self::TooOld { path, found, needed } => SNAPSHOT_TOO_OLD(
+                "the snapshot {} reaches entry {}, but the log begins behind entry {needed}",
+                path.display(),
+                found.map_or_else(|| "none".to_owned(), |index| index.to_string()),
+            )
+            remedy("another peer may have a newer one"),
+        Self::Busy => SNAPSHOT_BUSY("another snapshot is on its way in") remedy("retry once it has arrived"),
+        Self::Encode(error) => SNAPSHOT_NOT_ENCODABLE("the snapshot header cannot be encoded: {error}")
+            remedy("nothing was written"),
     }
 }
 

@@ -15,7 +15,7 @@ use rivven_raft_client::{
 };
 use rivven_raft_store::{LogOptions, MemLogStore, NodeDir, SimulatedDisk};
 use rivven_transport_rpc::{LocalIdentity, Router, TaskGroup, Transport};
-use rivven_types::NodeId;
+use rivven_types::{Explain as _, NodeId};
 use tokio::sync::watch;
 
 use crate::{
@@ -273,10 +273,8 @@ async fn open(
     scope: &NodeScope,
 ) -> Result<(Disk, Snapshots), StartError> {
     let open = move || {
-        let snapshots = dir.open_snapshots().map_err(|error| StartError::Storage {
-            code: error.code(),
-            cause: error.into(),
-        })?;
+        let snapshots = dir.open_snapshots();
+        let snapshots = snapshots.map_err(|error| StartError::storage(error.explain(), error.into()))?;
         Ok((Arc::new(dir), snapshots))
     };
     let opened = scope.group().blocking(open).await;

@@ -16,7 +16,7 @@ use openraft::{
 use rivven_raft_client::{StartError, config::Timing, system::membership::Policy};
 use rivven_raft_store::{LogMonitor, MemLogStore, SnapshotStore, StoreError};
 use rivven_transport_rpc::Transport;
-use rivven_types::NodeId;
+use rivven_types::{Explain as _, Explanation, NodeId, codes};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
@@ -168,7 +168,7 @@ impl CoreFactory {
         if !salvaged.map_err(ended)?.map_err(of_store)? {
             return Err(damage);
         }
-        let cause = store_error(&damage).map(StoreError::without_remedy);
+        let cause = store_error(&damage).map(|error| error.explain().cause);
         tracing::error!(
             node_id = self.node_id,
             cause,
@@ -340,12 +340,10 @@ fn ended(error: tokio::task::JoinError) -> StartError {
     }
 }
 
-fn storage(cause: io::Error) -> StartError {
+pub(crate) fn storage(cause: io::Error) -> StartError {
     let of_log = cause.get_ref().and_then(|inner| inner.downcast_ref());
-    StartError::Storage {
-        code: of_log.map_or("log-io", StoreError::code),
-        cause,
-    }
+    let explanation = of_log.map_or_else(|| Explanation::new(codes::LOG_IO, &cause), StoreError::explain);
+    StartError::storage(explanation, cause)
 }
 
 pub(crate) fn of_store(error: StoreError) -> StartError {
@@ -354,10 +352,10 @@ pub(crate) fn of_store(error: StoreError) -> StartError {
 
 /// Error of the log that has made a start fail.
 fn store_error(error: &StartError) -> Option<&StoreError> {
-    let StartError::Storage { cause, .. } = error else {
+    let StartError::Storage(error) = error else {
         return None;
     };
-    cause.get_ref()?.downcast_ref()
+    error.io_error().get_ref()?.downcast_ref()
 }
 
 /// Error of a failed start. The error of the log is more precise than that of the core.

@@ -9,6 +9,7 @@ use std::{io, sync::Arc, time::Duration};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
 use rivven_raft_client::{StartError, error::Down};
 use rivven_raft_store::{LogMonitor, StoreError};
+use rivven_types::codes;
 use tokio::time::sleep;
 
 use crate::{
@@ -131,7 +132,7 @@ fn decide(
     final_error: impl FnOnce() -> String,
 ) -> Next {
     match (log, fault) {
-        (Some(error), _) if error.code() == "disk-full" => Next::AwaitDiskSpace(error.to_string()),
+        (Some(error), _) if error.code() == codes::DISK_FULL => Next::AwaitDiskSpace(error.to_string()),
         (Some(error), _) => Next::Stop(error.to_string()),
         (None, Some(Fault::Full(cause))) => Next::AwaitDiskSpace(cause.clone()),
         (None, Some(Fault::NotRestored(cause))) if not_restored < MAX_NOT_RESTORED => {
@@ -187,12 +188,7 @@ async fn restart(
 ) -> Result<Core, StartError> {
     loop {
         if wait {
-            await_disk_space(factory)
-                .await
-                .map_err(|cause| StartError::Storage {
-                    code: "log-io",
-                    cause,
-                })?;
+            await_disk_space(factory).await.map_err(super::factory::storage)?;
         }
         let started = match damage.clone() {
             Some(cause) => {
@@ -203,7 +199,7 @@ async fn restart(
             None => factory.start().await,
         };
         match started {
-            Err(error) if error.code() == "disk-full" => wait = true,
+            Err(error) if error.code() == codes::DISK_FULL => wait = true,
             started => return started,
         }
     }

@@ -6,6 +6,7 @@ use rivven_raft_store::{
     EntryCodec as _, LogCondition, LogReport, NodeDir, SnapshotStore, is_refillable, verify_each,
     verify_salvage,
 };
+use rivven_types::Explain as _;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{BackupReport, LogPosition, OfflineError, Trust, verify_backup};
@@ -74,7 +75,7 @@ pub(super) fn read_log(
         (_, LogCondition::Damaged(damage)) if is_refillable(dir.log_path()) => {
             Err(OfflineError::LogRefillable {
                 code: damage.code(),
-                cause: damage.without_remedy(),
+                cause: damage.explain().cause,
             })
         }
         read => Ok(read),

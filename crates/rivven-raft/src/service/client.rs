@@ -21,7 +21,7 @@ use rivven_transport_rpc::{
     Caller, Rejection,
     identity::{Rights, Role},
 };
-use rivven_types::internal::encoding;
+use rivven_types::{codes, internal::encoding};
 use tokio::time::{Instant, timeout};
 
 use super::observer::Observer;
@@ -218,7 +218,7 @@ fn check(
     rights: &Rights,
     proposal: &WireProposal,
 ) -> Result<Needs, Refusal> {
-    let malformed = |error: &dyn std::fmt::Display| Refusal::new("malformed-request", error.to_string());
+    let malformed = |error: &dyn std::fmt::Display| Refusal::new(codes::MALFORMED_REQUEST, error.to_string());
     let body = match Namespace::of(proposal.namespace) {
         // Members name the client that has called them. A client itself is named by its certificate.
         Some(Namespace::Client) if role == Some(Role::Node) => {
@@ -242,7 +242,7 @@ fn check(
         Some(Namespace::Client) | None => {
             let namespace = proposal.namespace;
             let message = format!("peers cannot propose commands of namespace {namespace}");
-            return Err(Refusal::new("unknown-namespace", message));
+            return Err(Refusal::new(codes::UNKNOWN_NAMESPACE, message));
         }
     };
     (machine_type.check)(role, rights.keys(), &body)

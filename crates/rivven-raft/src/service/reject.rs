@@ -1,6 +1,7 @@
 //! Rejections that several handlers share.
 
 use rivven_transport_rpc::{Caller, Rejection};
+use rivven_types::codes;
 
 use crate::wire::WireVote;
 
@@ -15,15 +16,15 @@ pub(crate) fn own_vote(caller: &Caller, vote: WireVote) -> Result<(), Rejection>
         "refused a message that claims another node's id"
     );
     Err(Rejection::new(
-        "sender-mismatch",
+        codes::SENDER_MISMATCH,
         "the message names another node than its sender",
     ))
 }
 
 pub(crate) fn stopped(fatal: impl std::fmt::Display) -> Rejection {
-    Rejection::new("not-running", format!("the Raft node does not run: {fatal}"))
+    Rejection::new(codes::NOT_RUNNING, format!("the Raft node does not run: {fatal}"))
 }
 
 pub(crate) fn malformed(error: impl std::fmt::Display) -> Rejection {
-    Rejection::new("malformed-request", error.to_string())
+    Rejection::new(codes::MALFORMED_REQUEST, error.to_string())
 }

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use rivven_raft_client::submit::Proposal;
 use rivven_raft_client::{Consistency, ReadError, wire::ProposeResponse};
 use rivven_transport_rpc::{Caller, Outcome, Rejection};
-use rivven_types::NodeId;
+use rivven_types::{NodeId, codes};
 use tokio::time::Instant;
 
 use crate::node::{Inner, clients::departure::SHUTTING_DOWN};
@@ -19,7 +19,7 @@ pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Proves that this node reaches a leader with a quorum and applies its entries. Returns the leader.
 pub(super) async fn check(node: Arc<Inner>, caller: Caller, (): ()) -> Result<NodeId, Rejection> {
-    let no_leader = |cause: String| Rejection::new("no-leader", cause);
+    let no_leader = |cause: String| Rejection::new(codes::NO_LEADER, cause);
     if node.departure.begin_request().is_none() {
         return Err(no_leader(SHUTTING_DOWN.into()));
     }

@@ -10,6 +10,7 @@ use std::{
 use bytes::Bytes;
 use rivven_raft_store::SnapshotTransfer;
 use rivven_transport_rpc::{Caller, Offered, Rejection, Router, TaskGroup};
+use rivven_types::codes;
 
 use crate::{
     core::snapshot_repair::{FindSnapshot, PART_BYTES, ReadSnapshot, WireTransfer},
@@ -184,7 +185,7 @@ fn superseded() -> io::Error {
 
 #[expect(clippy::needless_pass_by_value, reason = "used as a function in map_err")]
 fn not_received(error: io::Error) -> Rejection {
-    Rejection::new("snapshot-not-received", error.to_string())
+    Rejection::new(codes::SNAPSHOT_NOT_RECEIVED, error.to_string())
 }
 
 /// Returns a snapshot that reaches `needed`. If only the state does, starts a snapshot; the peer asks again.
@@ -218,7 +219,7 @@ async fn read_snapshot(
         .group()
         .blocking(move || data.read_transfer(offset, most));
     let part = read.await.map_err(io::Error::other).and_then(|part| part);
-    let part = part.map_err(|error| Rejection::new("snapshot-not-read", error.to_string()))?;
+    let part = part.map_err(|error| Rejection::new(codes::SNAPSHOT_NOT_READ, error.to_string()))?;
     node.snapshot_rate.admit(part.len()).await;
     Ok(Some(part))
 }

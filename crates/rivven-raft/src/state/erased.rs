@@ -19,7 +19,7 @@ use rivven_transport_rpc::{
     decode::{self, DecodeError},
     identity::{KeyGrants, Role},
 };
-use rivven_types::internal::encoding;
+use rivven_types::{codes, internal::encoding};
 
 /// Validation of an encoded command by the role and the grants of its caller.
 type Check = fn(Option<Role>, Option<&KeyGrants>, &[u8]) -> Result<Needs, Refusal>;
@@ -236,7 +236,7 @@ fn check<S: StateMachine>(
                 format!("the command cannot be decoded ({error}); run the release that wrote it on all nodes")
             }
         };
-        Refusal::new("malformed-request", message)
+        Refusal::new(codes::MALFORMED_REQUEST, message)
     })?;
     if !role.is_some_and(|role| role == Role::Node || S::open_to(role, &command)) {
         return Err(not_allowed(role));
@@ -325,5 +325,5 @@ fn key_not_granted(keys: &KeyGrants) -> Refusal {
     let message = format!(
         "the certificate of this client allows no more than: {keys}; use those keys, or another certificate"
     );
-    Refusal::new("key-not-granted", message)
+    Refusal::new(codes::KEY_NOT_GRANTED, message)
 }

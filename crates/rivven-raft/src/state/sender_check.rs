@@ -7,7 +7,7 @@ use std::{
 
 use rivven_raft_client::system::membership::Records;
 use rivven_transport_rpc::{CallError, Caller, Rejection, identity::Role};
-use rivven_types::{InstanceId, NodeId, internal::lock};
+use rivven_types::{InstanceId, NodeId, codes, internal::lock};
 use tokio::sync::watch;
 
 /// Data directories that members must present, and nodes that are refused. Shared by the client side, the
@@ -124,7 +124,7 @@ impl SenderCheck {
         let blocked = self.blocked.borrow();
         if blocked.refuses(peer.node) {
             let message = format!("node {} was removed from the cluster", peer.node);
-            return Err(Rejection::new("member-removed", message));
+            return Err(Rejection::new(codes::MEMBER_REMOVED, message));
         }
         if blocked.fenced.contains(&peer.instance) {
             let message = format!(
@@ -132,7 +132,7 @@ impl SenderCheck {
                  after `rivven-node reset --data-dir DIR`, which keeps its records",
                 peer.instance, peer.node
             );
-            return Err(Rejection::new("instance-fenced", message));
+            return Err(Rejection::new(codes::INSTANCE_FENCED, message));
         }
         Ok(())
     }
@@ -141,9 +141,9 @@ impl SenderCheck {
     pub(crate) fn record_failure(&self, peer: NodeId, error: &CallError) {
         let exclusion = match error {
             CallError::Removed { .. } => Some(Exclusion::Removed),
-            CallError::Rejected(rejection) => match rejection.code.as_str() {
-                "member-removed" => Some(Exclusion::Removed),
-                "instance-fenced" => Some(Exclusion::Fenced),
+            CallError::Rejected(rejection) => match codes::find(&rejection.code) {
+                Some(codes::MEMBER_REMOVED) => Some(Exclusion::Removed),
+                Some(codes::INSTANCE_FENCED) => Some(Exclusion::Fenced),
                 _ => None,
             },
             _ => return,

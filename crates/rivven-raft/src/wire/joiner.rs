@@ -5,6 +5,7 @@ use rivven_raft_client::{
     RIVVEN_FEATURE, RIVVEN_LEVEL,
     system::{Features, Levels},
 };
+use rivven_types::codes;
 use serde::{Deserialize, Serialize};
 
 /// Size limit in bytes of feature names in a request. With more, the application's features are left out.
@@ -55,7 +56,7 @@ impl Joiner {
                 "the cluster uses level {level} of feature `{feature}`, and this node supports {supported}; start it \
                  with {release}"
             );
-            return Err(Refusal::new("release-too-old", message));
+            return Err(Refusal::new(codes::RELEASE_TOO_OLD, message));
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use crate::{Consistency, Read, ReadError, StateMachine};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use rivven_kv::{KeyRange, KvAnswer, KvEntry, KvLease, KvPage, KvQuery, KvStore, LeaseId, Refusal};
-use rivven_types::internal::encoding;
+use rivven_types::{codes, internal::encoding};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::Client;
@@ -107,5 +107,5 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ReadError> 
 fn not_understood(what: &dyn std::fmt::Display) -> ReadError {
     let message =
         format!("client and node do not understand each other: {what}; use the same release for both");
-    ReadError::Refused(Refusal::new("malformed-request", message))
+    ReadError::Refused(Refusal::new(codes::MALFORMED_REQUEST, message))
 }

@@ -4,11 +4,11 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use crate::{
     Consistency, KvUpdate, KvWatchError, ReadError, StateMachine, WatchFrom,
-    error::OTHER_FOUNDING,
     watch::{SNAPSHOT_KEYS, wire::WatchPoll},
 };
 use futures_util::Stream;
 use rivven_kv::{ChangePosition, KeyRange, KvAnswer, KvEvent, KvQuery, KvStore};
+use rivven_types::codes;
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -222,7 +222,7 @@ impl<S: StateMachine + AsRef<KvStore>> KvClientWatch<S> {
                         .await
                         .map_err(|lost| {
                             let refusal = self.client.inner.search.abandonment();
-                            let foreign = refusal.filter(|refusal| refusal.code == OTHER_FOUNDING);
+                            let foreign = refusal.filter(|refusal| refusal.code == codes::OTHER_FOUNDING);
                             foreign.map_or(lost, ReadError::Refused)
                         })?;
                     let events = match pushed {

@@ -8,7 +8,7 @@ use std::{
 
 use crate::wire::{CheckRelay, Members, Stay};
 use rivven_transport_rpc::{CallCtx, CallError, PeerStatus, TaskGroup, Transport};
-use rivven_types::{NodeId, PeerAddr, internal::lock};
+use rivven_types::{NodeId, PeerAddr, codes, internal::lock};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout, timeout_at},
@@ -293,7 +293,7 @@ impl Search {
 
     /// Records a failed call, unless its cause may be the caller's haste or load.
     pub(super) fn call_failed(&self, node: NodeId, error: &CallError) {
-        if !matches!(error, CallError::Deadline) && error.code() != "overloaded" {
+        if !matches!(error, CallError::Deadline) && error.code() != codes::OVERLOADED {
             self.failed(node, cause_at(node, error));
         }
     }
@@ -534,7 +534,7 @@ fn noted<'a>(routes: &mut Routes, error: &'a CallError) -> &'a CallError {
 fn cause_at(node: NodeId, error: &CallError) -> String {
     match error {
         CallError::Unreachable { .. } | CallError::MaybeExecuted { .. } => error.to_string(),
-        CallError::Rejected(rejection) if rejection.code == "unknown-method" => {
+        CallError::Rejected(rejection) if rejection.code == codes::UNKNOWN_METHOD => {
             format!("node {node} is starting, or is not a member yet")
         }
         error => format!("node {node}: {error}"),

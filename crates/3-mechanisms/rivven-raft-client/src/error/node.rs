@@ -1,8 +1,8 @@
 //! Errors of the operations that only a node offers. Each variant says whether anything was changed.
 
-use std::{io, time::Duration};
+use std::{error::Error, fmt, io, time::Duration};
 
-use rivven_types::NodeId;
+use rivven_types::{Explain, Explanation, NodeId, codes, explain};
 
 use super::ProposeError;
 
@@ -11,21 +11,16 @@ use super::ProposeError;
 #[non_exhaustive]
 pub enum StartError {
     /// The timing is invalid. The message says which value to change.
-    #[error("invalid timing: {reason}")]
     InvalidTiming {
         /// Cause and remedy.
         reason: String,
     },
     /// The peer list is invalid. The message says why.
-    #[error("invalid peers: {reason}")]
     InvalidPeers {
         /// Cause and remedy.
         reason: String,
     },
     /// A running node of this process has the same id. Drop it or shut it down first, or choose another id.
-    #[error(
-        "node {node} of cluster `{cluster}` already runs in this process; drop it first or use another id"
-    )]
     DuplicateNode {
         /// The duplicate id.
         node: NodeId,
@@ -34,7 +29,6 @@ pub enum StartError {
     },
     /// Another node of the fabric was started with other founding voters. Two sets of founders would create two
     /// clusters; give every node the same set.
-    #[error("node {node} names the voters {here:?}, but this cluster was founded by {there:?}; use one set")]
     DifferentVoters {
         /// The node that was refused.
         node: NodeId,
@@ -44,12 +38,8 @@ pub enum StartError {
         there: Vec<NodeId>,
     },
     /// `RaftBuilder::state_machine` was not called.
-    #[error("no state machine was given; call `state_machine` on the builder")]
     NoStateMachine,
     /// The transport or the data directory belongs to another node than `node_id`.
-    #[error(
-        "the configuration says node {configured}, but the {what} belongs to node {found}; correct one of them"
-    )]
     IdentityMismatch {
         /// `node_id` of the configuration.
         configured: NodeId,
@@ -59,10 +49,6 @@ pub enum StartError {
         what: &'static str,
     },
     /// The transport names another instance or cluster than the new data directory.
-    #[error(
-        "the transport is {transport}, but the data directory is {directory}; take `cluster`, `instance` and \
-         `boot_epoch` of the `LocalIdentity` from the `NodeDir`"
-    )]
     TransportOfOtherInstance {
         /// Instance and cluster of the transport.
         transport: String,
@@ -70,62 +56,109 @@ pub enum StartError {
         directory: String,
     },
     /// Another Raft node runs on the transport or the router, and would lose its calls to this one.
-    #[error(
-        "another Raft node runs on this transport or router; shut it down first, or give each group its own \
-         transport and router"
-    )]
     TransportInUse,
     /// The node is to join over a transport with sockets, but has no address at which the other members reach it.
-    #[error("a node that joins over a transport needs an address; set it with `JoinAs::addr`")]
     NoAddress,
     /// The node has a transport with sockets, but no data directory, so a restart would lose acknowledged commands.
-    #[error(
-        "a node on a network needs a data directory; set it with `RaftBuilder::data_dir`, or accept the loss of all \
-         data at a restart with `RaftBuilder::in_memory`"
-    )]
     NoDataDir,
     /// The log or the snapshots of the data directory could not be opened or read.
-    #[error("cannot open the data directory: {cause}")]
-    Storage {
-        /// Stable code of the cause.
-        code: &'static str,
-        /// Error of the store.
-        #[source]
-        cause: io::Error,
-    },
+    Storage(#[source] Box<StorageError>),
     /// No snapshot of this node reaches up to the start of its log, and no peer sent one within a minute. Vote and
     /// log are intact. Start the node again once other nodes of the cluster run, or restore a backup.
-    #[error("{gap}; no peer sent a snapshot, start this node again once other nodes of its cluster run")]
     NoSnapshot {
         /// Missing part of the log, and the files that were set aside.
         gap: String,
     },
     /// The consensus core did not start from the data on disk.
-    #[error("the consensus core did not start: {cause}")]
     Core {
         /// Message of the core.
         cause: String,
     },
 }
 
+explain! {
+    impl StartError -> &'static str {
+        Self::InvalidTiming { reason } => INVALID_TIMING("invalid timing: {reason}"),
+        Self::InvalidPeers { reason } => INVALID_PEERS("invalid peers: {reason}"),
+        Self::DuplicateNode { node, cluster } =>
+            DUPLICATE_NODE("node {node} of cluster `{cluster}` already runs in this process")
+            remedy("drop it first or use another id"),
+        Self::DifferentVoters { node, here, there } => DIFFERENT_VOTERS(
+                "node {node} names the voters {here:?}, but this cluster was founded by {there:?}",
+            )
+            remedy("use one set"),
+        Self::NoStateMachine => NO_STATE_MACHINE("no state machine was given")
+            remedy("call `state_machine` on the builder"),
+        Self::IdentityMismatch { configured, found, what } => IDENTITY_MISMATCH(
+                "the configuration says node {configured}, but the {what} belongs to node {found}",
+            )
+            remedy("correct one of them"),
+        Self::TransportOfOtherInstance { transport, directory } =>
+            IDENTITY_MISMATCH("the transport is {transport}, but the data directory is {directory}")
+            remedy("take `cluster`, `instance` and `boot_epoch` of the `LocalIdentity` from the `NodeDir`"),
+        Self::TransportInUse => TRANSPORT_IN_USE("another Raft node runs on this transport or router")
+            remedy("shut it down first, or give each group its own transport and router"),
+        Self::NoAddress => JOIN_WITHOUT_ADDRESS("a node that joins over a transport needs an address")
+            remedy("set it with `JoinAs::addr`"),
+        Self::NoDataDir => NO_DATA_DIR("a node on a network needs a data directory")
+            remedy(
+                "set it with `RaftBuilder::data_dir`, or accept the loss of all data at a restart with \
+                 `RaftBuilder::in_memory`",
+            ),
+        Self::Storage(error) => from(error, "cannot open the data directory: "),
+        Self::NoSnapshot { gap } => SNAPSHOT_MISSING("{gap}")
+            remedy("no peer sent a snapshot, start this node again once other nodes of its cluster run"),
+        Self::Core { cause } => CORE_NOT_STARTED("the consensus core did not start: {cause}"),
+    }
+}
+
 impl StartError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
+    /// Creates a [`Self::Storage`] with the code and the texts of `explanation`.
     #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::InvalidTiming { .. } => "invalid-timing",
-            Self::InvalidPeers { .. } => "invalid-peers",
-            Self::DuplicateNode { .. } => "duplicate-node",
-            Self::DifferentVoters { .. } => "different-voters",
-            Self::NoStateMachine => "no-state-machine",
-            Self::IdentityMismatch { .. } | Self::TransportOfOtherInstance { .. } => "identity-mismatch",
-            Self::TransportInUse => "transport-in-use",
-            Self::NoAddress => "join-without-address",
-            Self::NoDataDir => "no-data-dir",
-            Self::Storage { code, .. } => code,
-            Self::NoSnapshot { .. } => "snapshot-missing",
-            Self::Core { .. } => "core-not-started",
-        }
+    #[doc(hidden)]
+    pub fn storage(explanation: Explanation, source: io::Error) -> Self {
+        Self::Storage(Box::new(StorageError { explanation, source }))
+    }
+}
+
+/// Error of the log or the snapshots that keeps a node from starting.
+#[derive(Debug)]
+pub struct StorageError {
+    explanation: Explanation,
+    source: io::Error,
+}
+
+impl StorageError {
+    /// Stable code in kebab case, such as `disk-full`.
+    #[must_use]
+    pub fn code(&self) -> &'static str {
+        codes::find(&self.explanation.code)
+            .unwrap_or(codes::LOG_IO)
+            .as_str()
+    }
+
+    /// Error of the operating system, or one that wraps the error of the store.
+    #[must_use]
+    pub const fn io_error(&self) -> &io::Error {
+        &self.source
+    }
+}
+
+impl fmt::Display for StorageError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.explanation.fmt(f)
+    }
+}
+
+impl Error for StorageError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        self.source.source()
+    }
+}
+
+impl Explain for StorageError {
+    fn explain(&self) -> Explanation {
+        self.explanation.clone()
     }
 }
 
@@ -134,10 +167,8 @@ impl StartError {
 #[non_exhaustive]
 pub enum InitializeError {
     /// The node already has a log or a vote. Expected when a founder is restarted.
-    #[error("this node is already a member of an initialised group")]
     AlreadyInitialized,
     /// The founders do not include this node. Initialise from one of them.
-    #[error("node {node} is not among the founders {founders:?}; initialise from a founder")]
     NotAFounder {
         /// This node.
         node: NodeId,
@@ -145,22 +176,20 @@ pub enum InitializeError {
         founders: Vec<NodeId>,
     },
     /// The node has stopped.
-    #[error("the node has stopped: {cause}")]
     Stopped {
         /// Reason of the stop.
         cause: String,
     },
 }
 
-impl InitializeError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::AlreadyInitialized => "already-initialized",
-            Self::NotAFounder { .. } => "not-a-founder",
-            Self::Stopped { .. } => "stopped",
-        }
+explain! {
+    impl InitializeError -> &'static str {
+        Self::AlreadyInitialized =>
+            ALREADY_INITIALIZED("this node is already a member of an initialised group"),
+        Self::NotAFounder { node, founders } =>
+            NOT_A_FOUNDER("node {node} is not among the founders {founders:?}")
+            remedy("initialise from a founder"),
+        Self::Stopped { cause } => STOPPED("the node has stopped: {cause}"),
     }
 }
 
@@ -169,7 +198,6 @@ impl InitializeError {
 #[non_exhaustive]
 pub enum TransferError {
     /// The target is not a voter; only voters can lead.
-    #[error("node {to} is not a voter; transfer to one of {voters:?}")]
     NotAVoter {
         /// Target of the transfer.
         to: NodeId,
@@ -177,13 +205,11 @@ pub enum TransferError {
         voters: Vec<NodeId>,
     },
     /// No leader could be reached.
-    #[error("no leader could be asked: {cause}")]
     NoLeader {
         /// Error of the last attempt.
         cause: String,
     },
     /// The target did not take over in time, but may still do so; check the status.
-    #[error("node {to} did not take over within {waited:?}; it may lag or be unreachable")]
     Timeout {
         /// Target of the transfer.
         to: NodeId,
@@ -191,23 +217,20 @@ pub enum TransferError {
         waited: Duration,
     },
     /// The node has stopped.
-    #[error("the node has stopped: {cause}")]
     Stopped {
         /// Reason of the stop.
         cause: String,
     },
 }
 
-impl TransferError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::NotAVoter { .. } => "not-a-voter",
-            Self::NoLeader { .. } => "no-leader",
-            Self::Timeout { .. } => "transfer-timeout",
-            Self::Stopped { .. } => "stopped",
-        }
+explain! {
+    impl TransferError -> &'static str {
+        Self::NotAVoter { to, voters } => NOT_A_VOTER("node {to} is not a voter")
+            remedy("transfer to one of {voters:?}"),
+        Self::NoLeader { cause } => NO_LEADER("no leader could be asked: {cause}"),
+        Self::Timeout { to, waited } => TRANSFER_TIMEOUT("node {to} did not take over within {waited:?}")
+            remedy("it may lag or be unreachable"),
+        Self::Stopped { cause } => STOPPED("the node has stopped: {cause}"),
     }
 }
 
@@ -216,7 +239,6 @@ impl TransferError {
 #[non_exhaustive]
 pub enum FinalizeError {
     /// A member runs a release that does not support the level. Nothing was changed; upgrade it.
-    #[error("node {node} supports level {supported} of feature `{feature}`, not {level}; upgrade it")]
     Unsupported {
         /// Id of the member.
         node: NodeId,
@@ -228,7 +250,6 @@ pub enum FinalizeError {
         supported: u32,
     },
     /// A member did not answer which levels it supports. Nothing was changed; start the member or remove it.
-    #[error("node {node} could not be asked which levels it supports: {cause}; start it or remove it")]
     Unreachable {
         /// Id of the member.
         node: NodeId,
@@ -240,14 +261,15 @@ pub enum FinalizeError {
     Propose(#[from] ProposeError),
 }
 
-impl FinalizeError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Unsupported { .. } => "feature-not-supported",
-            Self::Unreachable { .. } => "member-unreachable",
-            Self::Propose(error) => error.code(),
-        }
+explain! {
+    impl FinalizeError -> &'static str {
+        Self::Unsupported { node, feature, level, supported } => FEATURE_NOT_SUPPORTED(
+                "node {node} supports level {supported} of feature `{feature}`, not {level}",
+            )
+            remedy("upgrade it"),
+        Self::Unreachable { node, cause } =>
+            MEMBER_UNREACHABLE("node {node} could not be asked which levels it supports: {cause}")
+            remedy("start it or remove it"),
+        Self::Propose(error) => from(error),
     }
 }

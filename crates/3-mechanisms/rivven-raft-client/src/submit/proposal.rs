@@ -14,7 +14,7 @@ use rivven_transport_rpc::{
     decode::{self, DecodeError},
     identity::Principal,
 };
-use rivven_types::internal::encoding;
+use rivven_types::{codes, internal::encoding};
 use serde::de::DeserializeOwned;
 
 /// Id of a proposal in a session. [`Session`](crate::Session) assigns the numbers; a client can also assign its
@@ -102,7 +102,7 @@ impl Proposal {
             Err(error @ DecodeError::TooDeep) => {
                 let message = format!("the command is refused: {error}");
                 return Err(ProposeError::Refused(Refusal::new(
-                    "command-not-encodable",
+                    codes::COMMAND_NOT_ENCODABLE,
                     message,
                 )));
             }
@@ -192,7 +192,7 @@ fn not_encodable(error: &dyn fmt::Display) -> ProposeError {
         "the type of the command cannot be written by postcard and read again ({error}); derive `Serialize` and \
          `Deserialize` without attributes such as `tag`, `untagged`, `flatten` and `skip_serializing_if`"
     );
-    ProposeError::Refused(Refusal::new("command-not-encodable", message))
+    ProposeError::Refused(Refusal::new(codes::COMMAND_NOT_ENCODABLE, message))
 }
 
 /// Decodes the log's reply into the response for the proposer.

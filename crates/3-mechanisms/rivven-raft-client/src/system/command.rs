@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use rivven_kv::Refusal;
 use rivven_transport_rpc::identity::{Role, Roles};
-use rivven_types::{InstanceId, NodeId, PeerAddr, internal::encoding};
+use rivven_types::{InstanceId, NodeId, PeerAddr, codes, internal::encoding};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -132,17 +132,17 @@ impl SystemCommand {
         match self {
             // Only the leader may advance the log time: a client could otherwise expire all leases.
             Self::Tick { .. } => Err(Refusal::new(
-                "unknown-namespace",
+                codes::UNKNOWN_NAMESPACE,
                 "ticks are not proposed by peers",
             )),
             Self::Refound(_) => Err(Refusal::new(
-                "unknown-namespace",
+                codes::UNKNOWN_NAMESPACE,
                 "a running group cannot be refounded",
             )),
             Self::OpenSession { ttl_ms } => check_ttl(*ttl_ms),
             Self::OpenNamedSession { session, .. } if *session != Self::named_session(session.0) => {
                 Err(Refusal::new(
-                    "malformed-request",
+                    codes::MALFORMED_REQUEST,
                     "the id of a named session must have its highest bit set",
                 ))
             }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use rivven_kv::Refusal;
+use rivven_types::codes;
 
 /// Feature that covers the formats of this library.
 pub const RIVVEN_FEATURE: &str = "rivven";
@@ -103,12 +104,12 @@ impl Features {
     ) -> Result<Result<u32, Refusal>, String> {
         if !self.finalized.contains_key(feature) && self.finalized.len() >= MAX_FEATURES {
             let message = format!("{MAX_FEATURES} features are finalised, a fixed limit; use one of them");
-            return Ok(Err(Refusal::new("too-many-features", message)));
+            return Ok(Err(Refusal::new(codes::TOO_MANY_FEATURES, message)));
         }
         if !checked && !self.survived_first_release(feature, level) {
             let message =
                 format!("no member supports level {level} of feature `{feature}`; upgrade every member");
-            return Ok(Err(Refusal::new("feature-not-supported", message)));
+            return Ok(Err(Refusal::new(codes::FEATURE_NOT_SUPPORTED, message)));
         }
         let finalized = self.finalized.entry(feature.to_owned()).or_insert(level);
         *finalized = level.max(*finalized);
@@ -150,7 +151,7 @@ impl Features {
             "this needs level {needed} of feature `{feature}`, and {finalized} is finalised; upgrade every \
              member, then finalise the level"
         );
-        Err(Refusal::new("feature-not-finalized", message))
+        Err(Refusal::new(codes::FEATURE_NOT_FINALIZED, message))
     }
 
     fn check_supported(&self) -> Result<(), String> {
@@ -171,11 +172,11 @@ impl Features {
 pub(super) fn check_level(feature: &str, level: u32) -> Result<(), Refusal> {
     if feature.is_empty() || feature.len() > MAX_NAME_BYTES {
         let message = format!("a feature's name has 1 to {MAX_NAME_BYTES} bytes");
-        return Err(Refusal::new("invalid-feature", message));
+        return Err(Refusal::new(codes::INVALID_FEATURE, message));
     }
     if level == 0 {
         let message = format!("every release supports level 0 of feature `{feature}`; finalise 1 or more");
-        return Err(Refusal::new("invalid-feature", message));
+        return Err(Refusal::new(codes::INVALID_FEATURE, message));
     }
     Ok(())
 }

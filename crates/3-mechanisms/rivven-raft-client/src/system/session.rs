@@ -8,6 +8,7 @@ use rivven_kv::{
     expiry::{Deadline, Expiry},
     shared_map::SharedMap,
 };
+use rivven_types::codes;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -165,7 +166,7 @@ impl Sessions {
         if self.windows.len() >= most {
             let message =
                 format!("{most} sessions are open, a fixed limit; close some, or wait until some end");
-            return Err(Refusal::new("too-many-sessions", message));
+            return Err(Refusal::new(codes::TOO_MANY_SESSIONS, message));
         }
         self.windows.insert(id, AppliedWindow::default());
         self.expiry.renew(id, ttl_ms);
@@ -217,7 +218,7 @@ impl Sessions {
                     "number {} of session {} was used for another command; give each its own",
                     tag.seq, tag.session
                 );
-                Admission::Reused(Refusal::new("session-number-reused", message))
+                Admission::Reused(Refusal::new(codes::SESSION_NUMBER_REUSED, message))
             }
             None => Admission::NotKept,
         }
@@ -305,5 +306,5 @@ pub(super) fn check_ttl(ttl_ms: u64) -> Result<(), Refusal> {
         "a session's time of {ttl_ms} ms is not within {MIN_SESSION_TTL_MS} to {MAX_SESSION_TTL_MS} ms, a fixed \
          range; choose one that is"
     );
-    Err(Refusal::new("ttl-out-of-range", message))
+    Err(Refusal::new(codes::TTL_OUT_OF_RANGE, message))
 }

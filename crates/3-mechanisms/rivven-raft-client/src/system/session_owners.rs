@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use rivven_kv::{Refusal, shared_map::SharedMap};
+use rivven_types::codes;
 
 /// Number of sessions, out of [`MAX_SESSIONS`](crate::MAX_SESSIONS), that clients leave to the members.
 pub const RESERVED_SESSIONS: usize = 1_000;
@@ -24,7 +25,7 @@ impl SessionOwners {
                 "{client} has {open} sessions open, and its quota is {quota}; close some, wait until some expire, or ask an \
                  operator to raise `client-sessions`"
             );
-            return Err(Refusal::new("session-quota", message));
+            return Err(Refusal::new(codes::SESSION_QUOTA, message));
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::{io, sync::Arc};
 use openraft::storage::RaftLogStorage;
 use rivven_raft_client::StartError;
 use rivven_raft_store::SnapshotStore;
+use rivven_types::{Explanation, codes};
 
 use super::{CoreFactory, ended, storage};
 use crate::{
@@ -49,12 +50,11 @@ impl CoreFactory {
             not_understood,
         } = self.restore_newest(Origin::Stored).await?;
         let explain = |error| match (error, &not_understood) {
-            (StartError::NoSnapshot { .. }, Some(cause)) => StartError::Storage {
-                code: "snapshot-not-understood",
-                cause: io::Error::other(format!(
-                    "{cause}; the file is intact and unchanged, run the release that wrote it"
-                )),
-            },
+            (StartError::NoSnapshot { .. }, Some(cause)) => {
+                let explanation = Explanation::new(codes::SNAPSHOT_NOT_UNDERSTOOD, cause)
+                    .with_remedy("the file is intact and unchanged, run the release that wrote it");
+                StartError::storage(explanation.clone(), io::Error::other(explanation))
+            }
             (error, _) => error,
         };
         let repair = SnapshotRepair {

@@ -5,13 +5,9 @@
 //! proposals, reads that must not be stale, the watches of clients, and new members.
 
 use rivven_kv::Refusal;
-use rivven_raft_client::{
-    ReadError,
-    error::{CLUSTER_RECOVERED, read_error},
-    wire::ProposeResponse,
-};
+use rivven_raft_client::{ReadError, error::read_error, wire::ProposeResponse};
 use rivven_transport_rpc::{Rejection, identity::Role};
-use rivven_types::NodeId;
+use rivven_types::{NodeId, codes};
 use tokio::sync::watch;
 
 /// Reason why a node refuses requests, if it does.
@@ -52,7 +48,7 @@ impl Abandonment {
     /// After a recovery, the client needs the list to find the recovered nodes.
     pub(crate) fn rejection(&self) -> Option<Rejection> {
         let Refusal { code, message, .. } = self.explained()?;
-        (code != CLUSTER_RECOVERED).then(|| Rejection::new(code, message))
+        (code != codes::CLUSTER_RECOVERED).then(|| Rejection::new(code, message))
     }
 
     /// Why the node refuses requests, and the remedy, as a whole sentence.

@@ -8,7 +8,7 @@ use std::{
 
 use rivven_kv::Refusal;
 use rivven_raft_client::{ClientLimits, limits::ProposalLimits};
-use rivven_types::internal::lock;
+use rivven_types::{codes, internal::lock};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep, timeout_at},
@@ -154,7 +154,7 @@ impl ClientLoads {
                 ProposalLimits::MAX_COUNT / SHARES,
                 (ProposalLimits::MAX_BYTES / SHARES) >> 20
             );
-            Refusal::new("request-quota", message)
+            Refusal::new(codes::REQUEST_QUOTA, message)
         })?;
         let cost = count + bytes / BYTES_PER_REQUEST;
         // A proposal that had its turn just before its deadline would end with an unknown outcome.
@@ -169,7 +169,7 @@ impl ClientLoads {
         in_flight.in_raft = permit.ok().and_then(Result::ok);
         if in_flight.in_raft.is_none() {
             let message = format!("earlier proposals of {client} to this node are not done yet; send fewer");
-            return Err(Refusal::new("request-quota", message));
+            return Err(Refusal::new(codes::REQUEST_QUOTA, message));
         }
         Ok(in_flight)
     }
@@ -208,7 +208,7 @@ impl ClientLoads {
                      fewer, or ask an operator to raise `client-requests-per-second`",
                     BYTES_PER_REQUEST >> 10
                 );
-                return Err(Refusal::new("request-quota", message));
+                return Err(Refusal::new(codes::REQUEST_QUOTA, message));
             }
         }
         Ok(())

@@ -15,7 +15,7 @@ use rivven_raft_client::{
     },
 };
 use rivven_transport_rpc::{CallCtx, CallError, Outcome, Transport};
-use rivven_types::{InstanceId, NodeId};
+use rivven_types::{InstanceId, NodeId, codes};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::{
@@ -226,7 +226,7 @@ fn check_reason(force: Option<&String>) -> Result<(), MemberRefusal> {
             MemberCommand::MAX_REASON_BYTES
         );
         return Err(MemberRefusal::Refused(Refusal::new(
-            "member-text-too-long",
+            codes::MEMBER_TEXT_TOO_LONG,
             message,
         )));
     }

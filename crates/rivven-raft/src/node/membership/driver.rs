@@ -24,7 +24,7 @@ use rivven_raft_client::{
 };
 use rivven_transport_rpc::{CallCtx, Transport};
 use rivven_types::{
-    NodeId,
+    NodeId, codes,
     internal::{Backoff, encoding, lock},
 };
 use tokio::time::{Instant, timeout, timeout_at};
@@ -272,7 +272,7 @@ impl Driver {
                     peer = node,
                     %bound,
                     %found,
-                    code = "instance-differs",
+                    code = codes::INSTANCE_DIFFERS.as_str(),
                     "a member presents another data directory and is not counted; see `rivven-node member replace`"
                 ),
                 hold => tracing::info!(

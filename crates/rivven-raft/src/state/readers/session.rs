@@ -8,7 +8,10 @@ use std::{
 
 use rivven_kv::{ChangePosition, KvAnswer, KvQuery, KvStore, Refusal};
 use rivven_raft_client::watch::wire::{Wanted, WatchPoll, WatchResults};
-use rivven_types::internal::{encoding, lock};
+use rivven_types::{
+    codes,
+    internal::{encoding, lock},
+};
 use tokio::{sync::watch, time::Instant};
 
 use super::{
@@ -70,7 +73,7 @@ pub(crate) fn over_quota(client: &str, most: usize) -> Refusal {
         "{client} has {most} watches on this node, which is its quota; end some, or ask an operator to raise \
          `client-watches`"
     );
-    Refusal::new("watch-quota", message)
+    Refusal::new(codes::WATCH_QUOTA, message)
 }
 
 impl Sessions {
@@ -172,7 +175,7 @@ impl Session {
         } else {
             if !WatchPoll::may_carry(&range) {
                 return Err(Refusal::new(
-                    "malformed-request",
+                    codes::MALFORMED_REQUEST,
                     "the range of the watch is longer than any key",
                 ));
             }

@@ -28,12 +28,9 @@ impl Routes {
         let has_members = self.members.values().any(|member| member.addr.is_some());
         let seeds = self.seeds.failures().filter(|_| !has_members);
         let causes: Vec<String> = members.chain(seeds).take(MAX_EXPLAINED).collect();
-        match causes.as_slice() {
-            [] => "no address is given".into(),
-            [only] => only.clone(),
-            // In messages, a semicolon separates the cause from the remedy. So replace the semicolons inside this list
-            // of causes with commas.
-            causes => causes.join(", ").replace("; ", ", "),
+        match causes.is_empty() {
+            true => "no address is given".into(),
+            false => causes.join(", "),
         }
     }
 }

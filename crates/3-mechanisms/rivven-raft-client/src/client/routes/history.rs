@@ -2,13 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::{
-    error::{CLUSTER_RECOVERED, OTHER_FOUNDING},
-    wire::{WireHistory, WireMembers},
-};
+use crate::wire::{WireHistory, WireMembers};
 use rivven_kv::Refusal;
 use rivven_transport_rpc::CallError;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, codes};
 
 use super::{Fitness, Routes, Standing};
 
@@ -48,7 +45,7 @@ impl Routes {
     /// Records if `error`, with which a question to `node` has failed, names another founding.
     pub(crate) fn note_foreign(&mut self, node: NodeId, error: &CallError) {
         if let (CallError::Rejected(rejection), Some(member)) = (error, self.members.get_mut(&node))
-            && rejection.code == OTHER_FOUNDING
+            && rejection.code == codes::OTHER_FOUNDING
         {
             member.is_foreign = true;
             member.standing = Standing::Unusable(rejection.message.clone());
@@ -62,8 +59,8 @@ impl Routes {
             return None;
         }
         self.members.values().find_map(|member| {
-            let recovered = member.is_abandoned.then_some(CLUSTER_RECOVERED);
-            let code = recovered.or(member.is_foreign.then_some(OTHER_FOUNDING))?;
+            let recovered = member.is_abandoned.then_some(codes::CLUSTER_RECOVERED);
+            let code = recovered.or(member.is_foreign.then_some(codes::OTHER_FOUNDING))?;
             Some(Refusal::new(code, member.failure()?))
         })
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rivven_transport_rpc::Outcome;
+use rivven_types::explain;
 
 use super::MemberRefusal;
 
@@ -37,7 +38,6 @@ pub enum MemberError {
     #[error(transparent)]
     Refused(#[from] MemberRefusal),
     /// No leader answered before the deadline. Nothing was changed; retry once there is a leader.
-    #[error("no leader answered within {waited:?}: {cause}")]
     NoLeader {
         /// Time waited.
         waited: Duration,
@@ -45,13 +45,11 @@ pub enum MemberError {
         cause: String,
     },
     /// The node has stopped. Nothing was changed.
-    #[error("the node has stopped: {cause}")]
     Stopped {
         /// Reason of the stop.
         cause: String,
     },
     /// The change may or may not be in the log. Check the membership before retrying.
-    #[error("the outcome is unknown: {cause}; check the membership before retrying")]
     Unknown {
         /// Error that interrupted the wait.
         cause: String,
@@ -67,15 +65,14 @@ impl MemberError {
             Self::Unknown { .. } => Outcome::Unknown,
         }
     }
+}
 
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &str {
-        match self {
-            Self::Refused(refusal) => refusal.code(),
-            Self::NoLeader { .. } => "no-leader",
-            Self::Stopped { .. } => "stopped",
-            Self::Unknown { .. } => "unknown-outcome",
-        }
+explain! {
+    impl MemberError -> &str, Outcome {
+        Self::Refused(refusal) => from(refusal),
+        Self::NoLeader { waited, cause } => NO_LEADER("no leader answered within {waited:?}: {cause}"),
+        Self::Stopped { cause } => STOPPED("the node has stopped: {cause}"),
+        Self::Unknown { cause } => UNKNOWN_OUTCOME("the outcome is unknown: {cause}")
+            remedy("check the membership before retrying"),
     }
 }

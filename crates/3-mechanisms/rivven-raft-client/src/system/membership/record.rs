@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rivven_kv::Refusal;
-use rivven_types::{InstanceId, NodeId, PeerAddr};
+use rivven_types::{InstanceId, NodeId, PeerAddr, codes};
 use serde::{Deserialize, Serialize};
 
 use crate::{RefoundingCause, system::Refound};
@@ -182,7 +182,7 @@ impl MemberCommand {
         };
         if text.is_some_and(|text| text.len() > limit) {
             let message = format!("a {what} has at most {limit} bytes; shorten it");
-            return Err(Refusal::new("member-text-too-long", message));
+            return Err(Refusal::new(codes::MEMBER_TEXT_TOO_LONG, message));
         }
         Ok(())
     }
@@ -442,14 +442,14 @@ impl Records {
                 "node {node} was removed from the cluster; to let the id in again: `rivven-node member add \
                  {node}`, then start it with an empty data directory, and keep the former one"
             );
-            return Err(Refusal::new("member-removed", message));
+            return Err(Refusal::new(codes::MEMBER_REMOVED, message));
         }
         if self.is_fenced(instance) {
             let message = format!(
                 "the data directory {instance} of node {node} was replaced and must not come back; start the node \
                  after `rivven-node reset --data-dir DIR`, which keeps its records"
             );
-            return Err(Refusal::new("instance-fenced", message));
+            return Err(Refusal::new(codes::INSTANCE_FENCED, message));
         }
         match self.get(node).and_then(|record| record.instance) {
             Some(known) if known != instance => Err(Self::other_instance(node, known, instance)),
@@ -460,7 +460,7 @@ impl Records {
     fn entry(&mut self, node: NodeId) -> Result<&mut MemberRecord, Refusal> {
         if !self.members.contains_key(&node) && self.members.len() >= MAX_MEMBERS {
             let message = format!("the group has {MAX_MEMBERS} members, a fixed limit; remove one first");
-            return Err(Refusal::new("too-many-members", message));
+            return Err(Refusal::new(codes::TOO_MANY_MEMBERS, message));
         }
         self.names.nodes.remove(&node);
         Ok(self.members.entry(node).or_default())
@@ -506,7 +506,7 @@ impl Records {
              its log and its vote could split the cluster. If the disk is lost: `rivven-node member replace \
              {node}`; if not, start the node with the directory that it had"
         );
-        Refusal::new("instance-differs", message)
+        Refusal::new(codes::INSTANCE_DIFFERS, message)
     }
 }
 
