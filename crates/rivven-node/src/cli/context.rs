@@ -9,7 +9,6 @@ use rivven_cluster::{ClientConfig, PeerAddr};
 use rivven_transport::{
     Carrier,
     identity::{Access, KeyGrant, NodeIdentity, SanTemplate},
-    internal::IdentityDetails as _,
 };
 use rivven_types::internal::{ShellCommand, shell_option};
 use serde::Serialize;

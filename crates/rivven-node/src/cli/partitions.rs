@@ -7,17 +7,18 @@ use std::path::Path;
 
 use clap::{Args, Subcommand};
 use comfy_table::Table;
-use rivven_admin::{ProgressBody, SizedPlanBody, internal::endpoints};
+use rivven_admin::internal::{
+    ChangedBody, ConfigureBody, Json, Operation, PlanBody, PlanQuery, RebalanceBody, ops,
+};
 use rivven_cluster::{NodeId, sizes::NodeProgress};
 
 use self::drain::{DrainArgs, ResumeArgs};
 use super::{
     args::{AskArgs, ChangeArgs},
     failure::{Failure, not_written},
-    output::{Output, joined, sizes, table},
+    output::{Output, sizes, table},
     typed::trimmed,
 };
-use crate::client::percent_encoded;
 
 /// Setting that `rebalance rate` changes.
 const COPY_RATE: &str = "copy-bytes-per-second";
@@ -143,11 +144,10 @@ pub(crate) enum NodeCommand {
 pub(crate) fn rebalance(command: RebalanceCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
         RebalanceCommand::Plan { goal, ask } => {
-            let query = query(&goal);
-            let plan = ask.ask(async |client| client.call(endpoints::PLAN_REBALANCE.query(&query)).await)?;
-            show_plan(&plan, out);
+            let request = ops::PlanRebalance { plan: goal.into() };
+            show_plan(&ask.ask(async |client| client.send(request).await)?, out);
         }
-        RebalanceCommand::Start { goal, change } => start(&query(&goal), &change, out)?,
+        RebalanceCommand::Start { goal, change } => start(goal.into(), &change, out)?,
         RebalanceCommand::Move(MoveArgs {
             partition,
             from,
@@ -155,33 +155,44 @@ pub(crate) fn rebalance(command: RebalanceCommand, out: &mut Output) -> Result<(
             plan,
             change,
         }) => {
-            let query = format!("move={}&from={from}&to={to}", percent_encoded(&partition));
+            let query = PlanQuery {
+                r#move: Some(partition),
+                from: Some(from),
+                to: Some(to),
+                ..PlanQuery::default()
+            };
             if !plan {
-                return start(&query, &change, out);
+                return start(query, &change, out);
             }
-            let plan =
-                change.ask(async |client| client.call(endpoints::PLAN_REBALANCE.query(&query)).await)?;
-            show_plan(&plan, out);
+            let request = ops::PlanRebalance { plan: query };
+            show_plan(&change.ask(async |client| client.send(request).await)?, out);
         }
         RebalanceCommand::Rate { size, change } => {
             let size = size.trim_end_matches("/s");
-            let setting = || (COPY_RATE.to_owned(), (size != "auto").then(|| size.to_owned()));
-            let changed = change.ask(async |client| client.configure([setting()].into()).await)?;
+            let value = (size != "auto").then(|| size.to_owned());
+            let body = Json::new(&ConfigureBody {
+                settings: [(COPY_RATE.to_owned(), value)].into(),
+            });
+            let changed = change.ask(async |client| client.send(ops::Configure { body }).await)?;
             out.done(&changed, format_args!("{COPY_RATE} is {size}"));
         }
         RebalanceCommand::Status { ask } => {
-            let status = ask.ask(async |client| client.call(endpoints::REBALANCE).await)?;
+            let status = ask.ask(async |client| client.send(ops::Rebalance).await)?;
             show_progress(&status, out);
         }
-        RebalanceCommand::Pause(args) => control(&args, "pause", out)?,
-        RebalanceCommand::Resume(args) => control(&args, "resume", out)?,
-        RebalanceCommand::Cancel(args) => control(&args, "cancel", out)?,
+        RebalanceCommand::Pause(args) => control(ops::PauseRebalance { id: args.id }, "pause", &args, out)?,
+        RebalanceCommand::Resume(args) => {
+            control(ops::ResumeRebalance { id: args.id }, "resume", &args, out)?
+        }
+        RebalanceCommand::Cancel(args) => {
+            control(ops::CancelRebalance { id: args.id }, "cancel", &args, out)?
+        }
     }
     Ok(())
 }
 
-fn start(query: &str, change: &ChangeArgs, out: &mut Output) -> Result<(), Failure> {
-    let plan = change.ask(async |client| client.call(endpoints::START_REBALANCE.query(query)).await)?;
+fn start(query: PlanQuery, change: &ChangeArgs, out: &mut Output) -> Result<(), Failure> {
+    let plan = change.ask(async |client| client.send(ops::StartRebalance { plan: query }).await)?;
     show_plan(&plan, out);
     match plan.id {
         _ if out.is_json() => {}
@@ -192,7 +203,7 @@ fn start(query: &str, change: &ChangeArgs, out: &mut Output) -> Result<(), Failu
     Ok(())
 }
 
-fn show_plan(plan: &SizedPlanBody, out: &mut Output) {
+fn show_plan(plan: &PlanBody, out: &mut Output) {
     if out.json(plan) {
         return;
     }
@@ -210,7 +221,7 @@ fn show_plan(plan: &SizedPlanBody, out: &mut Output) {
     }
 }
 
-fn show_progress(status: &ProgressBody, out: &mut Output) {
+fn show_progress(status: &RebalanceBody, out: &mut Output) {
     if out.json(status) {
         return;
     }
@@ -243,7 +254,7 @@ fn show_progress(status: &ProgressBody, out: &mut Output) {
 }
 
 /// Names the nodes that the rebalance `id` waits for, and that receive nothing.
-fn show_awaited(status: &ProgressBody, id: u64, out: &mut Output) {
+fn show_awaited(status: &RebalanceBody, id: u64, out: &mut Output) {
     let receives = |node| {
         status
             .nodes
@@ -275,9 +286,14 @@ fn show_copies(nodes: &[NodeProgress], out: &mut Output) {
     }
 }
 
-fn control(args: &ControlArgs, action: &str, out: &mut Output) -> Result<(), Failure> {
+fn control(
+    request: impl Operation<Answer = ChangedBody>,
+    action: &str,
+    args: &ControlArgs,
+    out: &mut Output,
+) -> Result<(), Failure> {
     let ControlArgs { id, change } = args;
-    let changed = change.ask(async |client| client.control_rebalance(*id, action).await)?;
+    let changed = change.ask(async |client| client.send(request).await)?;
     out.done(&changed, format_args!("rebalance {id}: {action} is durable"));
     Ok(())
 }
@@ -287,7 +303,7 @@ pub(crate) fn node(command: NodeCommand, out: &mut Output) -> Result<(), Failure
         NodeCommand::Drain(args) => drain::drain(&args, out)?,
         NodeCommand::Resume(args) => drain::resume(&args, out)?,
         NodeCommand::List { ask } => {
-            let nodes = ask.ask(async |client| client.nodes().await)?;
+            let nodes = ask.ask(async |client| client.send(ops::Nodes::default()).await)?;
             if out.json(&nodes) {
                 return Ok(());
             }
@@ -327,7 +343,10 @@ pub(crate) fn node(command: NodeCommand, out: &mut Output) -> Result<(), Failure
             percent,
             change,
         } => {
-            let changed = change.ask(async |client| client.set_weight(node, percent).await)?;
+            let changed = change.ask(async |client| match percent {
+                Some(percent) => client.send(ops::SetWeight { id: node, percent }).await,
+                None => client.send(ops::ResetWeight { id: node }).await,
+            })?;
             match percent {
                 Some(percent) => out.done(&changed, format_args!("node {node} has the weight {percent}")),
                 None => out.done(
@@ -341,7 +360,12 @@ pub(crate) fn node(command: NodeCommand, out: &mut Output) -> Result<(), Failure
 }
 
 pub(crate) fn ring(svg: Option<&Path>, ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
-    let (ring, picture) = ask.ask(async |client| Ok((client.ring().await?, client.ring_svg().await?)))?;
+    let (ring, picture) = ask.ask(async |client| {
+        Ok((
+            client.send(ops::Ring).await?,
+            client.send_raw(ops::RingSvg).await?,
+        ))
+    })?;
     if let Some(file) = svg {
         std::fs::write(file, picture).map_err(|error| not_written(file, &error))?;
     }
@@ -381,23 +405,18 @@ fn whole_size(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// Query parameters of the admin API for a goal.
-fn query(goal: &GoalArgs) -> String {
-    let mut query = Vec::new();
-    if !goal.exclude.is_empty() {
-        query.push(format!("exclude={}", joined(&goal.exclude, ",")));
+impl From<GoalArgs> for PlanQuery {
+    fn from(goal: GoalArgs) -> Self {
+        Self {
+            exclude: goal.exclude,
+            pin: goal.pin,
+            replace_down: goal.replace_down,
+            ..Self::default()
+        }
     }
-    if goal.replace_down {
-        query.push("replace_down=true".into());
-    }
-    if !goal.pin.is_empty() {
-        let encoded = |pin: &String| pin.split('/').map(percent_encoded).collect::<Vec<_>>().join("/");
-        query.push(format!("pin={}", joined(goal.pin.iter().map(encoded), ",")));
-    }
-    query.join("&")
 }
 
-fn plan_table(plan: &SizedPlanBody) -> Table {
+fn plan_table(plan: &PlanBody) -> Table {
     let mut table = table([
         "PARTITIONS",
         "COPIES",
@@ -418,22 +437,4 @@ fn plan_table(plan: &SizedPlanBody) -> Table {
         spread(plan.leaders_max_over_mean),
     ]);
     table
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_goal_is_a_query() {
-        let goal = GoalArgs {
-            exclude: vec![3, 4],
-            replace_down: true,
-            pin: vec!["orders#old".into(), "payments/3".into()],
-        };
-        assert_eq!(
-            query(&goal),
-            "exclude=3,4&replace_down=true&pin=orders%23old,payments/3"
-        );
-    }
 }

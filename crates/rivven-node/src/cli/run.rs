@@ -90,7 +90,7 @@ async fn serve(
     let data_dir = config.data_dir.clone().unwrap_or_default();
     let token_file = std::path::absolute(token_path(&data_dir))?;
     let activity = format!("it opens and checks the data in {}", data_dir.display());
-    let anonymous = config.api_access.anonymous;
+    let anonymous = config.admin.anonymous;
     let open_metrics = metrics.clone().filter(|_| anonymous != AnonymousAccess::Health);
     let startup = Startup::new(activity, open_metrics);
     let (stopping, stopped) = watch::channel(false);

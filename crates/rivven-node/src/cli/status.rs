@@ -12,7 +12,7 @@ pub(crate) mod text;
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::Args;
-use rivven_admin::HealthBody;
+use rivven_admin::internal::{HealthBody, ops};
 use rivven_cluster::HealthState;
 use serde::Serialize;
 use tokio::time::sleep;
@@ -73,7 +73,7 @@ pub(crate) fn run(args: &StatusArgs, out: &mut Output) -> Result<(), Failure> {
     if args.watch {
         return block_on(watch(args, out));
     }
-    let health = args.ask.ask(async |client| client.health().await)?;
+    let health = args.ask.ask(async |client| client.send(ops::Health).await)?;
     let context = args.ask.context();
     if !out.json(&InContext::new(&health, context.as_ref())) {
         out.line(with_context(health::text(&health, out), context.as_ref()));
@@ -85,9 +85,12 @@ pub(crate) fn run(args: &StatusArgs, out: &mut Output) -> Result<(), Failure> {
 }
 
 fn show_node(args: &StatusArgs, out: &mut Output) -> Result<(), Failure> {
-    let (status, members) = args
-        .ask
-        .ask(async |client| Ok((client.status().await?, client.members().await?)))?;
+    let (status, members) = args.ask.ask(async |client| {
+        Ok((
+            client.send(ops::Status).await?,
+            client.send(ops::Members::default()).await?,
+        ))
+    })?;
     let context = args.ask.context();
     if !out.json(&InContext::new(&status, context.as_ref())) {
         node::show(&status, &members, out);
@@ -105,7 +108,7 @@ async fn watch(args: &StatusArgs, out: &mut Output) -> Result<(), Failure> {
     let context = args.ask.context();
     let text = |answer: &_, out: &Output| with_context(answer_text(answer, out), context.as_ref());
     while !out.is_lost() {
-        let answer = client.health().await;
+        let answer = client.send(ops::Health).await;
         let lasting = answer.as_ref().map(health::lasting).map_err(ToString::to_string);
         let has_changed = last.as_ref() != Some(&lasting);
         last = Some(lasting);

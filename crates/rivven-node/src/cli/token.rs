@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use rivven_admin::{CreateTokenBody, CreatedTokenBody, TokenBody};
+use rivven_admin::internal::{CreateTokenBody, CreatedTokenBody, Json, TokenBody, ops};
 use rivven_transport::identity::{AccessRole, Label, date_text};
 use serde::Serialize;
 
@@ -72,7 +72,13 @@ pub(crate) fn run(command: TokenCommand, out: &mut Output) -> Result<(), Failure
         TokenCommand::Create(args) => create(args, out),
         TokenCommand::List(ask) => list(&ask, out),
         TokenCommand::Revoke { name, ask } => {
-            ask.ask(async |client| client.revoke_token(name.as_str()).await)?;
+            ask.ask(async |client| {
+                client
+                    .send(ops::RevokeToken {
+                        name: name.as_str().to_owned(),
+                    })
+                    .await
+            })?;
             out.fields(serde_json::json!({ "name": name.as_str() }));
             out.line(format_args!("the token {name} is revoked"));
             Ok(())
@@ -91,7 +97,13 @@ fn create(args: CreateArgs, out: &mut Output) -> Result<(), Failure> {
     // Created first, because a token that cannot be written would be lost.
     let file = args.out.as_deref().filter(|path| path.as_os_str() != "-");
     let file = file.map(NewFile::create).transpose()?;
-    let made = args.ask.ask(async |client| client.create_token(&body).await)?;
+    let made = args.ask.ask(async |client| {
+        client
+            .send(ops::CreateToken {
+                body: Json::new(&body),
+            })
+            .await
+    })?;
     let until = date_text(made.expires_s);
     let Some(file) = file else {
         out.done(&made, &made.token);
@@ -156,7 +168,7 @@ impl<'a> NewFile<'a> {
 }
 
 fn list(ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
-    let body = ask.ask(async |client| client.tokens().await)?;
+    let body = ask.ask(async |client| client.send(ops::Tokens::default()).await)?;
     if out.json(&body) {
         return Ok(());
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, future::Future, time::Duration};
 
-use rivven_admin::{AssignmentsBody, StatusBody};
+use rivven_admin::internal::{AssignmentsBody, StatusBody, ops};
 use rivven_cluster::NodeId;
 use tokio::time::Instant;
 
@@ -98,7 +98,10 @@ impl Harness {
     ) -> anyhow::Result<AssignmentsBody> {
         until("every partition has a live leader", limit, || async move {
             let mut client = self.client(asked).map_err(|e| e.to_string())?;
-            let assignments = client.assignments().await.map_err(|e| e.to_string())?;
+            let assignments = client
+                .send(ops::Assignments::default())
+                .await
+                .map_err(|e| e.to_string())?;
             let led = assignments.partitions.iter();
             let led = led.filter(|p| p.leader.is_some_and(|leader| !gone.contains(&leader)));
             let led = led.count();
@@ -112,6 +115,6 @@ impl Harness {
 
     /// State of node `id`, requested once.
     pub async fn status(&self, id: NodeId) -> anyhow::Result<StatusBody> {
-        Ok(self.client(id)?.status().await?)
+        Ok(self.client(id)?.send(ops::Status).await?)
     }
 }

@@ -396,7 +396,7 @@ async fn the_largest_numbers_of_records_stay_within_the_memory_and_a_page_within
         &format!("GET /v1/records/t?partition=1&offset={first}"),
         b"",
     );
-    let page: rivven_admin::RecordsBody = serde_json::from_value(page).unwrap();
+    let page: rivven_admin::internal::RecordsBody = serde_json::from_value(page).unwrap();
     assert_eq!(page.records.len(), 2);
     assert_eq!(page.next_offset, first.as_u64().unwrap() + 2);
     assert_eq!(page.records[1].headers[0].value.as_deref(), Some("b"));

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_admin::CreateTopicBody;
+use rivven_admin::internal::{CreateTopicBody, Json, ops};
 use rivven_node::{
     client::{AdminClient, ReadLevel},
     harness::{Harness, NodeProcess, NodeSpec, STOP_GRACE, token_path},
@@ -52,7 +52,14 @@ async fn check(client: &mut AdminClient, keys: std::ops::Range<u64>) {
 /// Waits until every partition of the topic has a leader, and returns the leaders.
 async fn leaders(node: &NodeProcess) -> Vec<u64> {
     until("every partition has a leader", async || {
-        let partitions = node.client().topic("orders").await?.partitions;
+        let partitions = node
+            .client()
+            .send(ops::Topic {
+                name: "orders".to_owned(),
+                ..Default::default()
+            })
+            .await?
+            .partitions;
         let leaders: Option<Vec<u64>> = partitions.iter().map(|one| one.leader).collect();
         leaders.ok_or_else(|| anyhow::anyhow!("{partitions:?}"))
     })
@@ -64,8 +71,16 @@ async fn create_topic(harness: &Harness) {
         name: "orders".into(),
         partitions: 6,
         replication_factor: Some(3),
+        ..Default::default()
     };
-    harness.client(1).unwrap().create_topic(&topic).await.unwrap();
+    harness
+        .client(1)
+        .unwrap()
+        .send(ops::CreateTopic {
+            body: Json::new(&topic),
+        })
+        .await
+        .unwrap();
     leaders(harness.node(1).unwrap()).await;
 }
 
@@ -146,8 +161,8 @@ async fn stalled_downloads_use_little_memory_and_block_only_further_backups() {
     #[cfg(target_os = "linux")]
     let before = memory(node)[0];
 
-    let first = client.snapshot().await.unwrap();
-    let mut second = client.snapshot().await.unwrap();
+    let first = client.snapshot(ops::Snapshot::default()).await.unwrap();
+    let mut second = client.snapshot(ops::Snapshot::default()).await.unwrap();
     assert_eq!(code_of(&save(node, &file, &["--force"])), "too-many-backups");
     fill(&mut client, 0..10).await;
     check(&mut client, 0..10).await;
@@ -174,7 +189,7 @@ async fn stalled_downloads_use_little_memory_and_block_only_further_backups() {
         received += bytes.len() as u64;
     }
     assert!(received == second.total_bytes && received > values << 20);
-    let third = client.snapshot().await.unwrap();
+    let third = client.snapshot(ops::Snapshot::default()).await.unwrap();
     until("the other place is free", save_again).await;
     drop(third);
     assert_eq!(names(files.path()), ["cluster.backup"]);
@@ -267,12 +282,12 @@ async fn restored(harness: &Harness, file: &Path, old: &str) {
     let mut founder = node_with(&restore, &data, home.path());
     founder.start().unwrap();
     ready(&founder).await;
-    assert_ne!(founder.client().status().await.unwrap().cluster_id, old);
+    assert_ne!(founder.client().send(ops::Status).await.unwrap().cluster_id, old);
     check(&mut founder.client(), 0..KEYS).await;
     let mut client = founder.client();
     let late = client.get(&format!("k{KEYS:04}"), ReadLevel::Linearizable).await;
     assert_eq!(late.unwrap(), None);
-    let done = client.refoundings().await.unwrap().refoundings;
+    let done = client.send(ops::Refoundings).await.unwrap().refoundings;
     assert_eq!(
         (done[0].cause.as_str(), &*done[0].cluster_id, &done[0].voters),
         ("restored", old, &vec![1, 2, 3])
@@ -387,7 +402,7 @@ async fn a_lost_quorum_is_recovered_from_one_survivor() {
     let status = harness.status(1).await.unwrap();
     assert_eq!((status.cluster_id, status.voters), (cluster, vec![1]));
     check(&mut harness.client(1).unwrap(), 0..KEYS).await;
-    let refoundings = harness.client(1).unwrap().refoundings().await;
+    let refoundings = harness.client(1).unwrap().send(ops::Refoundings).await;
     let refoundings = refoundings.unwrap().refoundings;
     assert_eq!(
         (refoundings[0].cause.as_str(), &refoundings[0].voters),
@@ -416,7 +431,7 @@ async fn an_old_one_comes_back(harness: &mut Harness) {
     ] {
         // The node waits for those that are down.
         let mut client = harness.client(node).unwrap().with_timeout(LIMIT);
-        let summary = client.health().await.unwrap().summary;
+        let summary = client.send(ops::Health).await.unwrap().summary;
         assert!(summary.contains(headline), "{summary}");
     }
     assert!(!harness.client(2).unwrap().is_ready().await.unwrap());

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use rivven_admin::internal::ops;
 use rivven_cluster::ClusterConfig;
 use rivven_node::harness::{Harness, STOP_GRACE};
 use rivven_transport::identity::{
@@ -295,7 +296,7 @@ async fn a_second_node_of_the_same_id_is_refused_by_name() {
     })
     .await;
     assert!(!twin.client().is_ready().await.unwrap());
-    let phase = twin.client().status().await.unwrap().phase;
+    let phase = twin.client().send(ops::Status).await.unwrap().phase;
     assert_eq!(phase, "founding", "an empty disk takes no part in Raft");
     assert!(twin.terminate(STOP_GRACE).await.unwrap().success());
     let mut client = harness.client(2).unwrap();

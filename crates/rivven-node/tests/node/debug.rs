@@ -8,6 +8,7 @@ use std::{
     process::Command,
 };
 
+use rivven_admin::internal::{ConfigureBody, Json, ops};
 use rivven_cluster::ClusterConfig;
 use rivven_node::harness::{Harness, token_path};
 use serde_json::Value;
@@ -41,7 +42,13 @@ async fn a_debug_archive_has_every_node_or_its_cause_and_no_secret() {
 
     let shown = prints(&mut ask("debug"));
     let name = shown.lines().last().unwrap().strip_prefix("wrote ").unwrap();
-    let cluster_id = harness.client(1).unwrap().status().await.unwrap().cluster_id;
+    let cluster_id = harness
+        .client(1)
+        .unwrap()
+        .send(ops::Status)
+        .await
+        .unwrap()
+        .cluster_id;
     assert!(
         name.starts_with(&format!("rivven-debug-{cluster_id}-")),
         "{shown}"
@@ -76,7 +83,13 @@ async fn plant_secrets(harness: &Harness) -> Vec<String> {
         let mut client = harness.client(1)?;
         client.put("planted-key", "planted-value".into()).await?;
         let setting = ("x-planted".to_owned(), Some("planted-setting".to_owned()));
-        client.configure([setting].into()).await?;
+        client
+            .send(ops::Configure {
+                body: Json::new(&ConfigureBody {
+                    settings: [setting].into(),
+                }),
+            })
+            .await?;
         Ok(())
     })
     .await;

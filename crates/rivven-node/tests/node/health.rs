@@ -1,5 +1,6 @@
 //! Health of a cluster with failures, as an operator sees it. One cluster goes through several states.
 
+use rivven_admin::internal::ops;
 use rivven_cluster::HealthState;
 use rivven_node::harness::Harness;
 
@@ -62,7 +63,7 @@ async fn any_node_says_what_is_wrong_and_how_to_mend_it() {
     harness.start_all().unwrap();
     harness.wait_ready(&harness.ids(), LIMIT).await.unwrap();
     status(&harness, 3, "HEALTHY").await;
-    let health = harness.client(2).unwrap().health().await.unwrap();
+    let health = harness.client(2).unwrap().send(ops::Health).await.unwrap();
     assert_eq!((health.state, health.nodes.len()), (HealthState::Healthy, 3));
     assert_eq!(health.partitions.total, 6);
 }

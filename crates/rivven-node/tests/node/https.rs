@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, path::Path, process::Command, time::Duration};
 
+use rivven_admin::internal::ops;
 use rivven_cluster::ClientConfig;
 use rivven_node::{client::AdminClient, harness::Harness};
 use tokio::time::{Instant, timeout};
@@ -83,8 +84,8 @@ async fn other_machines_use_tls_and_a_certificate() {
     let ended = async { while let Ok(Some(_)) = events.next().await {} };
     timeout(LIMIT, ended).await.unwrap();
     assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
-    assert!(client(&bob).status().await.is_err());
-    client(&ann).status().await.unwrap();
+    assert!(client(&bob).send(ops::Status).await.is_err());
+    client(&ann).send(ops::Status).await.unwrap();
 
     let revoke = "cert revoke --operator ann";
     let shown = prints(&mut ask("https://", revoke, Some(&ann)));

@@ -231,7 +231,7 @@ async fn a_list_of_several_pages_is_one_answer() {
     assert!(all.iter().map(|(key, _)| key).eq(&keys));
 
     let json = fixture.prints(&["list", "--limit", "1100", "-o", "json"]);
-    let listing: rivven_admin::ListingBody = serde_json::from_str(&json).unwrap();
+    let listing: rivven_admin::internal::ListingBody = serde_json::from_str(&json).unwrap();
     assert!(listing.more && listing.entries.iter().map(|entry| &entry.key).eq(&keys));
     let table = fixture.prints(&["list", "--limit", "1100"]);
     let rows = table

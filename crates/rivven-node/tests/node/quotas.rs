@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
+use rivven_admin::internal::{ConfigureBody, Json, ops};
 use rivven_cluster::{Client, WriteError};
 use rivven_node::harness::Harness;
 use tokio::{
@@ -72,7 +73,15 @@ async fn a_client_at_its_quota_costs_others_neither_space_nor_time() {
     let settings = QUOTAS.map(|(name, quota)| (name.to_owned(), Some(quota.to_string())));
     let mut admin = harness.client(1).unwrap();
     // The feature level that quotas need is finalised soon after the start.
-    let configure = async || Ok(admin.configure(BTreeMap::from(settings.clone())).await?);
+    let configure = async || {
+        Ok(admin
+            .send(ops::Configure {
+                body: Json::new(&ConfigureBody {
+                    settings: BTreeMap::from(settings.clone()),
+                }),
+            })
+            .await?)
+    };
     until("quotas apply", configure).await;
     let greedy = connect(&harness, "greedy").await;
     let other = connect(&harness, "other").await;
@@ -129,7 +138,7 @@ async fn a_client_at_its_quota_costs_others_neither_space_nor_time() {
 
     writers.shutdown().await;
 
-    let quotas = admin.quotas().await.unwrap();
+    let quotas = admin.send(ops::Quotas::default()).await.unwrap();
     let used = quotas.clients["client/greedy"];
     assert_eq!((used.sessions, used.leases, used.keys), (50, 50, 60));
     assert!(quotas.in_force, "{quotas:?}");

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use rivven_admin::internal::ops;
 use rivven_cluster::{Client, ClientConfig, NodeId, PeerAddr};
 use rivven_node::harness::{Harness, HarnessOptions, NodeProcess};
 use rivven_transport::identity::{NodeIdentity, Rotation};
@@ -261,7 +262,14 @@ async fn the_authority_of_a_cluster_in_use_is_replaced_without_a_failed_write() 
     writer.check().await;
 
     // Step 2 waits for a node that is down, and is interrupted as well.
-    let status = fixture.harness.node(1).unwrap().client().status().await.unwrap();
+    let status = fixture
+        .harness
+        .node(1)
+        .unwrap()
+        .client()
+        .send(ops::Status)
+        .await
+        .unwrap();
     let down = if status.controller == Some(2) { 3 } else { 2 };
     fixture.harness.node_mut(down).unwrap().kill().unwrap();
     let refused = fails(&mut fixture.rotate(""), 1, "authority-in-use");
@@ -297,7 +305,14 @@ async fn the_authority_of_a_cluster_in_use_is_replaced_without_a_failed_write() 
     issuer.terminate(LIMIT).await.unwrap();
     issuer.start().unwrap();
     fixture.harness.wait_ready(&[1], LIMIT).await.unwrap();
-    let status = fixture.harness.node(1).unwrap().client().status().await.unwrap();
+    let status = fixture
+        .harness
+        .node(1)
+        .unwrap()
+        .client()
+        .send(ops::Status)
+        .await
+        .unwrap();
     assert!(
         status
             .problems

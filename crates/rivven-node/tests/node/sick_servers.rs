@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use rivven_admin::internal::ops;
 use rivven_cluster::{ClusterConfig, PeerAddr};
 
 use crate::{
@@ -33,7 +34,7 @@ async fn commands_pass_over_a_hung_or_empty_node_and_a_watch_without_a_quorum_en
     harness.wipe(1).unwrap();
     harness.node_mut(1).unwrap().start().unwrap();
     until("the empty node answers", async || {
-        Ok(harness.client(1)?.status().await?)
+        Ok(harness.client(1)?.send(ops::Status).await?)
     })
     .await;
     reads_work();

@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::Context as _;
+use rivven_admin::internal::ops;
 use rivven_cluster::{Client, ClientConfig, ClusterConfig};
 use rivven_group::{Groups, PartitionId};
 use rivven_node::harness::Harness;
@@ -434,17 +435,37 @@ async fn consume_prints_all_that_can_be_read_and_then_fails() {
         .0
         .client(1)
         .unwrap()
-        .topic("strict")
+        .send(ops::Topic {
+            name: "strict".to_owned(),
+            ..Default::default()
+        })
         .await
         .unwrap()
         .partitions;
     let led = strict.iter().position(|of| of.leader != Some(3)).unwrap();
     shell.app(&format!("produce strict -p {led}"), b"soup\n");
-    let topic = shell.0.client(1).unwrap().topic("wide").await.unwrap();
+    let topic = shell
+        .0
+        .client(1)
+        .unwrap()
+        .send(ops::Topic {
+            name: "wide".to_owned(),
+            ..Default::default()
+        })
+        .await
+        .unwrap();
     let lost = topic.partitions.iter().filter(|of| of.leader == Some(3)).count();
     shell.0.node_mut(3).unwrap().kill().unwrap();
     until("its replicas are out of sync", async || {
-        let all = shell.0.client(1)?.topic("strict").await?.partitions;
+        let all = shell
+            .0
+            .client(1)?
+            .send(ops::Topic {
+                name: "strict".to_owned(),
+                ..Default::default()
+            })
+            .await?
+            .partitions;
         anyhow::ensure!(all.iter().all(|of| of.isr.len() == 2), "{all:?}");
         Ok(())
     })

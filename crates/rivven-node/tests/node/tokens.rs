@@ -3,6 +3,7 @@
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path, time::Duration};
 
 use rivven_admin::AdminToken;
+use rivven_admin::internal::ops;
 use rivven_node::{client::AdminClient, harness::Harness};
 use tokio::time::Instant;
 
@@ -44,7 +45,10 @@ pub(crate) async fn check(harness: &Harness) {
 async fn reads_need_a_token(harness: &Harness, file: &Path) {
     let admin = harness.node(3).unwrap().spec().admin;
     let mut stranger = AdminClient::new(admin);
-    assert_eq!(stranger.status().await.unwrap_err().code(), "token-missing");
+    assert_eq!(
+        stranger.send(ops::Status).await.unwrap_err().code(),
+        "token-missing"
+    );
     assert!(stranger.is_ready().await.unwrap());
     assert!(stranger.text("/metrics").await.unwrap().0.is_success());
     let ask = |words: &str| {
@@ -78,11 +82,16 @@ async fn a_revoked_token_is_refused_at_once(harness: &Harness, token: &AdminToke
 
     let began = Instant::now();
     let revoking = async {
-        operator.revoke_token("eyes").await.unwrap();
+        operator
+            .send(ops::RevokeToken {
+                name: "eyes".to_owned(),
+            })
+            .await
+            .unwrap();
         began.elapsed()
     };
     let refused = async {
-        while viewer.status().await.is_ok() {}
+        while viewer.send(ops::Status).await.is_ok() {}
         began.elapsed()
     };
     let ended = async {
@@ -97,7 +106,7 @@ async fn a_revoked_token_is_refused_at_once(harness: &Harness, token: &AdminToke
         refused.max(ended) < Duration::from_secs(1),
         "{refused:?} {ended:?}"
     );
-    let error = viewer.status().await.unwrap_err();
+    let error = viewer.send(ops::Status).await.unwrap_err();
     assert_eq!(error.code(), "wrong-token");
 }
 

@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::ensure;
+use rivven_admin::internal::ops;
 use rivven_cluster::{ClusterConfig, lifecycle::BackupVolume, monitoring::unix_ms};
 use rivven_node::harness::Harness;
 
@@ -432,7 +433,7 @@ async fn a_schedule_tells_the_cluster_of_backups_that_it_has_forgotten() {
     site.restore_keys();
     site.start_nodes(&[1]).await;
     until("both notes have a time", async || {
-        let notes = site.0.0.node(1)?.client().health().await?.backups;
+        let notes = site.0.0.node(1)?.client().send(ops::Health).await?.backups;
         let dated = notes.iter().filter(|note| note.taken_s.is_some());
         ensure!(dated.count() == 2, "{notes:?}");
         Ok(())
@@ -600,7 +601,7 @@ async fn a_missing_directory_is_one_finding_although_keys_and_records_fail() {
     let node = site.0.0.node(1).unwrap();
     logged(node, "the records are not saved").await;
 
-    let mut findings = node.client().health().await.unwrap().findings;
+    let mut findings = node.client().send(ops::Health).await.unwrap().findings;
     findings.retain(|finding| finding.code == "backup-failed");
     assert_eq!(findings.len(), 1, "{findings:?}");
     assert!(findings[0].command.starts_with("mkdir"), "{findings:?}");

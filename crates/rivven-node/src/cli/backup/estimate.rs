@@ -2,6 +2,7 @@
 
 use std::{num::NonZeroUsize, path::Path, time::Duration};
 
+use rivven_admin::internal::ops;
 use rivven_cluster::{lifecycle::BackupRun, monitoring::unix_ms};
 use rivven_log::{LogClient, LogError, PartitionLog};
 use serde_json::json;
@@ -38,7 +39,7 @@ pub(super) async fn show(
     let mut stored = 0;
     let mut new = 0;
     let mut expired = 0;
-    for topic in session.admin.health().await?.topics {
+    for topic in session.admin.send(ops::Health).await?.topics {
         let replicas = definitions
             .get(&topic.name)
             .map_or(1, |info| info.replication_factor.max(1));

@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use rivven_admin::RefoundingBody;
+use rivven_admin::internal::RefoundingBody;
 use rivven_backup::Listed;
 use rivven_cluster::{
     lifecycle::SavedBackup,

@@ -7,6 +7,7 @@ use std::{
 };
 
 use clap::Args;
+use rivven_admin::internal::ops;
 use rivven_cluster::{advice::shell_quoted, identity::date_text};
 use rivven_types::internal::ShellCommand;
 
@@ -83,12 +84,12 @@ async fn follow_keys(
     directory: &Directory,
     args: &records::RestoreArgs,
 ) -> Result<Option<(PathBuf, u64)>, Failure> {
-    let refoundings = session.admin.refoundings().await?.refoundings;
+    let refoundings = session.admin.send(ops::Refoundings).await?.refoundings;
     let restore = refoundings.first().filter(|last| last.cause != "recovered");
     let Some(restore) = restore.filter(|_| args.backup.is_none()) else {
         return Ok(None);
     };
-    let partitions = session.admin.assignments().await?.partitions;
+    let partitions = session.admin.send(ops::Assignments::default()).await?.partitions;
     let is_waiting = partitions.iter().any(|partition| {
         partition.leader.is_none() && (args.topics.is_empty() || args.topics.contains(&partition.topic))
     });
@@ -225,7 +226,7 @@ async fn choose_records(
     args: &records::RestoreArgs,
 ) -> Result<(PathBuf, Vec<PathBuf>), Failure> {
     let named = &args.topics;
-    let refoundings = session.admin.refoundings().await?.refoundings;
+    let refoundings = session.admin.send(ops::Refoundings).await?.refoundings;
     if refoundings.is_empty()
         && named.is_empty()
         && directory.series.iter().any(|series| !series.keys.is_empty())
@@ -243,7 +244,7 @@ async fn choose_records(
         );
     }
     let mut lineage = BTreeSet::from_iter(refoundings.into_iter().map(|refounding| refounding.cluster_id));
-    lineage.insert(session.admin.status().await?.cluster_id);
+    lineage.insert(session.admin.send(ops::Status).await?.cluster_id);
     let mut series = directory.series;
     series.retain(Series::has_records);
     let clusters = BTreeSet::from_iter(series.iter().filter_map(|series| series.cluster.clone()));
@@ -258,7 +259,12 @@ async fn choose_records(
     }
     let mut wanted = BTreeSet::from_iter(named.iter().cloned());
     if named.is_empty() {
-        let partitions = session.admin.assignments().await?.partitions.into_iter();
+        let partitions = session
+            .admin
+            .send(ops::Assignments::default())
+            .await?
+            .partitions
+            .into_iter();
         wanted.extend(
             partitions
                 .filter(|partition| partition.leader.is_none())

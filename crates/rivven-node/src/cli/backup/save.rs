@@ -7,6 +7,7 @@ use std::{
 };
 
 use clap::Args;
+use rivven_admin::internal::ops;
 use rivven_backup::{ArchiveError, Progress, Saved};
 use rivven_cluster::{
     disk::{self, File},
@@ -127,7 +128,7 @@ pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
 
 /// Saves the keys first. Keys and states can hold offsets of records, which the backup must then have.
 async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Result<Results, Failure> {
-    let health = session.admin.health().await?;
+    let health = session.admin.send(ops::Health).await?;
     let cluster = health.cluster_id.parse();
     let cluster =
         cluster.map_err(|_| Failure::runtime("answer-not-understood", "the node has sent no cluster id"))?;
@@ -183,7 +184,7 @@ async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Re
     }
     let mut notes = session
         .admin
-        .health()
+        .send(ops::Health)
         .await
         .map(|health| health.backups)
         .unwrap_or_default();
@@ -238,8 +239,16 @@ async fn open_keys(connection: &ConnectArgs) -> Result<SnapshotStream, Failure> 
         .client()
         .await?
         .with_timeout(SNAPSHOT_TIME);
-    Ok(match client.available_snapshot().await {
-        Err(error) if error.code() == "states-not-backed-up" => client.snapshot_without_states(false).await?,
+    let available = ops::Snapshot {
+        available: true,
+        ..Default::default()
+    };
+    let without_states = ops::Snapshot {
+        without_states: true,
+        ..Default::default()
+    };
+    Ok(match client.snapshot(available).await {
+        Err(error) if error.code() == "states-not-backed-up" => client.snapshot(without_states).await?,
         opened => opened?,
     })
 }

@@ -7,6 +7,7 @@ use std::{
 };
 
 use clap::Args;
+use rivven_admin::internal::{Json, MakeJoinTokenBody, ops};
 use rivven_cluster::{
     NodeId,
     join::{JoinError, JoinToken, MAX_TOKEN_TEXT, ParseTokenError, join},
@@ -37,9 +38,13 @@ pub(crate) struct JoinTokenArgs {
 
 /// Requests a join token, and prints the token alone on standard output.
 pub(crate) fn token(args: &JoinTokenArgs, out: &mut Output) -> Result<(), Failure> {
+    let body = Json::new(&MakeJoinTokenBody {
+        node: args.node,
+        life_s: Some(args.ttl.as_secs()),
+    });
     let made = args
         .ask
-        .ask(async |client| client.join_token(args.node, Some(args.ttl)).await)?;
+        .ask(async |client| client.send(ops::CreateJoinToken { body }).await)?;
     out.done(&made, &made.token);
     // The token is the result of the command; this hint may be lost.
     let _ = writeln!(

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use comfy_table::Table;
-use rivven_admin::{
-    CertificateBody, CertificatesBody, IssuedTokenBody, JoinTokensBody, RevokeBody, RevokedBody,
+use rivven_admin::internal::{
+    CertificateBody, CertificatesBody, IssuedTokenBody, JoinTokensBody, Json, RevokeBody, RevokedBody, ops,
 };
 use rivven_transport::identity::{CertificateRecord, Holder, date_text};
 use serde::Serialize;
@@ -54,21 +54,30 @@ pub(crate) fn revoke(args: RevokeArgs, out: &mut Output) -> Result<(), Failure> 
         reason: args.reason,
     };
     let own = args.ask.certificate().filter(|own| revokes(&body, own));
-    let revoked = args.ask.ask(async |client| match client.revoke(&body).await {
-        Ok(done) => Ok(Some((done, client.certificates().await?))),
-        // The members have closed the connection before the answer.
-        Err(error) if own.is_some() && error.may_have_happened() => {
-            // The revocation may interrupt the next call too. The call after that needs a new connection.
-            let probed = match client.certificates().await {
-                Err(interrupted) if interrupted.may_have_happened() => client.certificates().await,
-                probed => probed,
-            };
-            match probed {
-                Err(refused) if REFUSED_CERTIFICATE.contains(&refused.code()) => Ok(None),
-                _ => Err(error),
+    let revoked = args.ask.ask(async |client| {
+        match client
+            .send(ops::Revoke {
+                body: Json::new(&body),
+            })
+            .await
+        {
+            Ok(done) => Ok(Some((done, client.send(ops::Certificates::default()).await?))),
+            // The members have closed the connection before the answer.
+            Err(error) if own.is_some() && error.may_have_happened() => {
+                // The revocation may interrupt the next call too. The call after that needs a new connection.
+                let probed = match client.send(ops::Certificates::default()).await {
+                    Err(interrupted) if interrupted.may_have_happened() => {
+                        client.send(ops::Certificates::default()).await
+                    }
+                    probed => probed,
+                };
+                match probed {
+                    Err(refused) if REFUSED_CERTIFICATE.contains(&refused.code()) => Ok(None),
+                    _ => Err(error),
+                }
             }
+            Err(error) => Err(error),
         }
-        Err(error) => Err(error),
     })?;
     let Some((done, list)) = revoked else {
         out.fields(serde_json::json!({ "holder": body.holder, "serial": body.serial, "is_own": true }));
@@ -151,8 +160,8 @@ fn similar<'a>(what: &str, list: &'a CertificatesBody) -> Vec<&'a str> {
 
 fn revoke_join_token(id: &str, ask: &ChangeArgs, out: &mut Output) -> Result<(), Failure> {
     let used = ask.ask(async |client| {
-        let tokens = client.join_tokens().await?.tokens;
-        client.revoke_join_token(id).await?;
+        let tokens = client.send(ops::JoinTokens::default()).await?.tokens;
+        client.send(ops::RevokeJoinToken { token: id.to_owned() }).await?;
         Ok(tokens.into_iter().find(|token| token.id == id && token.is_used))
     })?;
     out.fields(serde_json::json!({ "id": id, "used_by": used.as_ref().map(|token| token.node) }));
@@ -169,15 +178,15 @@ fn revoke_join_token(id: &str, ask: &ChangeArgs, out: &mut Output) -> Result<(),
 /// Deletes the revocation `id`, or all that no certificate needs any more.
 pub(crate) fn unrevoke(id: Option<u64>, ask: &ChangeArgs, out: &mut Output) -> Result<(), Failure> {
     if let Some(id) = id {
-        let done = ask.ask(async |client| client.unrevoke(id).await)?;
+        let done = ask.ask(async |client| client.send(ops::Unrevoke { id }).await)?;
         out.done(&done, format_args!("revocation {id} is deleted"));
         return Ok(());
     }
     let (deleted, left) = ask.ask(async |client| {
-        let all = client.certificates().await?.revocations;
+        let all = client.send(ops::Certificates::default()).await?.revocations;
         let ended: Vec<u64> = all.iter().filter(|of| of.has_ended).map(|of| of.id).collect();
         for id in &ended {
-            match client.unrevoke(*id).await {
+            match client.send(ops::Unrevoke { id: *id }).await {
                 Err(error) if error.code() != "unknown-revocation" => return Err(error),
                 _ => {}
             }
@@ -194,8 +203,8 @@ pub(crate) fn unrevoke(id: Option<u64>, ask: &ChangeArgs, out: &mut Output) -> R
 
 pub(crate) fn list(ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
     let (body, tokens) = ask.ask(async |client| {
-        let certificates = client.certificates().await?;
-        Ok((certificates, client.join_tokens().await?))
+        let certificates = client.send(ops::Certificates::default()).await?;
+        Ok((certificates, client.send(ops::JoinTokens::default()).await?))
     })?;
     if out.json(&Listing {
         body: &body,

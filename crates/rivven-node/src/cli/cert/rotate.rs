@@ -11,7 +11,7 @@ mod waiting;
 use std::{collections::BTreeMap, path::PathBuf};
 
 use clap::Args;
-use rivven_admin::MemberAuthoritiesBody;
+use rivven_admin::internal::{Json, MemberAuthoritiesBody, ops};
 use rivven_cluster::access::TrustChange;
 use rivven_transport::identity::{IdentityError, Rotation, RotationStage};
 
@@ -244,7 +244,14 @@ impl Cluster {
                     continue;
                 }
             };
-            if let Err(error) = self.client.change_trust(member.node, &change).await {
+            if let Err(error) = self
+                .client
+                .send(ops::ChangeTrust {
+                    id: member.node,
+                    body: Json::new(&change),
+                })
+                .await
+            {
                 failed.insert(member.node, error.to_string());
             }
         }

@@ -1,7 +1,7 @@
 //! `rivven-node feature`: feature levels, which define what the cluster may write to its log.
 
 use clap::Subcommand;
-use rivven_admin::{FeatureBody, FeaturesBody};
+use rivven_admin::internal::{FeatureBody, FeaturesBody, ops};
 use rivven_types::internal::ShellCommand;
 
 use crate::cli::{
@@ -37,7 +37,14 @@ pub(crate) fn run(command: FeatureCommand, out: &mut Output) -> Result<(), Failu
             level,
             change,
         } => {
-            let done = change.ask(async |client| client.finalize_feature(&feature, level).await)?;
+            let done = change.ask(async |client| {
+                client
+                    .send(ops::FinalizeFeature {
+                        name: feature.clone(),
+                        level,
+                    })
+                    .await
+            })?;
             let text = format!("level {} of feature {feature} is finalised", done.level);
             out.done(&done, text);
             Ok(())
@@ -46,7 +53,7 @@ pub(crate) fn run(command: FeatureCommand, out: &mut Output) -> Result<(), Failu
 }
 
 fn show(ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
-    let view = ask.ask(async |client| client.features().await)?;
+    let view = ask.ask(async |client| client.send(ops::Features).await)?;
     if out.json(&view) {
         return Ok(());
     }
@@ -102,7 +109,7 @@ fn next_step(view: &FeaturesBody) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rivven_admin::MemberLevelBody;
+    use rivven_admin::internal::MemberLevelBody;
 
     use super::*;
 

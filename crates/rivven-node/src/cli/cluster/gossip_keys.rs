@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use rivven_admin::StatusBody;
+use rivven_admin::internal::{StatusBody, ops};
 use tokio::time::{Instant, sleep};
 
 use crate::cli::{
@@ -40,7 +40,7 @@ pub(crate) fn run(
 ) -> Result<(), Failure> {
     block_on(async {
         let mut client = args.ask.client().await?;
-        let epoch = client.rotate_gossip_keys().await?.epoch;
+        let epoch = client.send(ops::RotateGossipKeys).await?.epoch;
         out.fields(serde_json::json!({ "epoch": epoch, "is_in_use": false }));
         if args.wait.is_zero() {
             out.line(format_args!(
@@ -50,7 +50,7 @@ pub(crate) fn run(
         }
         let end = Instant::now() + args.wait;
         loop {
-            let status = client.status().await?;
+            let status = client.send(ops::Status).await?;
             if status.gossip_key_epoch >= Some(epoch) {
                 out.fields(serde_json::json!({ "is_in_use": true }));
                 out.line(format_args!(

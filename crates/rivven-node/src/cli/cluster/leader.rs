@@ -1,6 +1,7 @@
 //! `rivven-node leader`: the leader of the Raft group.
 
 use clap::Subcommand;
+use rivven_admin::internal::ops;
 use rivven_cluster::NodeId;
 
 use crate::cli::{args::ChangeArgs, failure::Failure, output::Output};
@@ -19,10 +20,7 @@ pub(crate) enum LeaderCommand {
 
 pub(crate) fn run(command: &LeaderCommand, out: &mut Output) -> Result<(), Failure> {
     let LeaderCommand::Transfer { to, change } = command;
-    let moved = change.ask(async |client| match to {
-        Some(to) => client.transfer_leader(*to).await,
-        None => client.replace_leader().await,
-    })?;
+    let moved = change.ask(async |client| client.send(ops::TransferLeader { to: *to }).await)?;
     let text = format!("node {} leads Raft", moved.to);
     out.done(&moved, text);
     Ok(())

@@ -4,9 +4,9 @@ use std::{fmt, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum};
 use comfy_table::Table;
-use rivven_admin::{
-    CertificatesBody, MemberChangedBody, MemberPlanBody, MemberWaitBody, MembershipBody,
-    MembershipMemberBody, QuorumBody,
+use rivven_admin::internal::{
+    CertificatesBody, ChangeOptions, Encoded, MemberChangedBody, MemberPlanBody, MemberRole, MemberWaitBody,
+    MembershipBody, MembershipMemberBody, Operation as _, QuorumBody, ops,
 };
 use rivven_cluster::NodeId;
 use rivven_transport::identity::date_text;
@@ -18,7 +18,7 @@ use crate::{
         output::{Output, joined, table},
         runtime::block_on,
     },
-    client::{ClientError, MemberAction, MemberAsk},
+    client::ClientError,
 };
 
 /// Time limit of the answer itself, in addition to `--wait`.
@@ -106,31 +106,81 @@ pub(crate) struct MemberArgs {
     ask: ChangeArgs,
 }
 
+impl MemberArgs {
+    fn options(&self) -> ChangeOptions {
+        ChangeOptions {
+            plan: self.plan,
+            force: self.force.clone(),
+            wait_ms: Some(u64::try_from(self.wait.as_millis()).unwrap_or(u64::MAX)),
+        }
+    }
+}
+
+impl From<RoleArg> for MemberRole {
+    fn from(role: RoleArg) -> Self {
+        match role {
+            RoleArg::Auto => Self::Auto,
+            RoleArg::Voter => Self::Voter,
+            RoleArg::Observer => Self::Observer,
+        }
+    }
+}
+
 pub(crate) fn run(command: MemberCommand, out: &mut Output) -> Result<(), Failure> {
     let revokes = matches!(command, MemberCommand::Remove { revoke: true, .. });
-    let (action, change) = match command {
+    let (request, change) = match command {
         MemberCommand::List { ask } => return show_members(&ask, out),
         MemberCommand::Add { role, change } => {
-            let role = role.map(|role| match role {
-                RoleArg::Auto => "auto",
-                RoleArg::Voter => "voter",
-                RoleArg::Observer => "observer",
-            });
-            (MemberAction::Add { role }, change)
+            let request = ops::AddMember {
+                id: change.node,
+                role: role.map(MemberRole::from),
+                options: change.options(),
+            };
+            (request.encode(), change)
         }
-        MemberCommand::Remove { change, .. } => (MemberAction::Remove, change),
-        MemberCommand::Replace { change } => (MemberAction::Replace, change),
-        MemberCommand::Promote { change } => (MemberAction::Promote, change),
-        MemberCommand::Demote { change } => (MemberAction::Demote, change),
+        MemberCommand::Remove { revoke, change } => {
+            // A plan needs only the right to read, and is the same with a revocation.
+            let revoke = revoke && !change.plan;
+            let request = ops::RemoveMember {
+                id: change.node,
+                revoke,
+                options: change.options(),
+            };
+            (request.encode(), change)
+        }
+        MemberCommand::Replace { change } => {
+            let request = ops::ReplaceMember {
+                id: change.node,
+                options: change.options(),
+            };
+            (request.encode(), change)
+        }
+        MemberCommand::Promote { change } => {
+            let request = ops::PromoteMember {
+                id: change.node,
+                options: change.options(),
+            };
+            (request.encode(), change)
+        }
+        MemberCommand::Demote { change } => {
+            let request = ops::DemoteMember {
+                id: change.node,
+                options: change.options(),
+            };
+            (request.encode(), change)
+        }
     };
-    let ask = MemberAsk {
-        node: change.node,
-        action,
-        force: change.force,
-        wait: change.wait,
-    };
+    plan_or_change(request, &change, revokes, out)
+}
+
+fn plan_or_change(
+    request: Encoded<MemberChangedBody>,
+    change: &MemberArgs,
+    revokes: bool,
+    out: &mut Output,
+) -> Result<(), Failure> {
     if change.plan {
-        let plan = block_on(async { Ok(change.ask.reader()?.plan_member(&ask).await?) })?;
+        let plan = block_on(async { Ok(change.ask.reader()?.send_as::<MemberPlanBody>(request).await?) })?;
         if out.json(&plan) {
             return Ok(());
         }
@@ -140,11 +190,7 @@ pub(crate) fn run(command: MemberCommand, out: &mut Output) -> Result<(), Failur
     }
     let changed = block_on(async {
         let mut client = change.ask.client().await?.with_timeout(change.wait + ANSWER_TIME);
-        let changed = match revokes {
-            true => client.remove_and_revoke(&ask).await?,
-            false => client.change_member(&ask).await.map_err(change_failed)?,
-        };
-        Ok(changed)
+        client.send(request).await.map_err(change_failed)
     })?;
     if out.json(&changed) {
         return Ok(());
@@ -154,7 +200,7 @@ pub(crate) fn run(command: MemberCommand, out: &mut Output) -> Result<(), Failur
     if revokes && changed.finished {
         out.line("its certificates are revoked; it can return only with a new key");
     } else if revokes {
-        return Err(not_revoked(ask.node));
+        return Err(not_revoked(change.node));
     }
     Ok(())
 }
@@ -180,10 +226,10 @@ fn not_revoked(node: NodeId) -> Failure {
 fn show_members(ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
     let is_wide = out.is_wide();
     let (view, certificates) = ask.ask(async |client| {
-        let view = client.membership().await?;
+        let view = client.send(ops::Membership).await?;
         // The members are shown even if their certificates cannot be read.
         let certificates = match is_wide {
-            true => client.certificates().await.ok(),
+            true => client.send(ops::Certificates::default()).await.ok(),
             false => None,
         };
         Ok((view, certificates))

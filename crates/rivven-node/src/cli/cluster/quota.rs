@@ -1,7 +1,7 @@
 //! `rivven-node quota`: what clients use of the cluster, and what they may use.
 
 use clap::Subcommand;
-use rivven_admin::{QuotasBody, ResourcesBody};
+use rivven_admin::internal::{QuotasBody, ResourcesBody, ops};
 
 use crate::cli::{
     args::AskArgs,
@@ -20,7 +20,7 @@ pub(crate) enum QuotaCommand {
 
 pub(crate) fn run(command: QuotaCommand, out: &mut Output) -> Result<(), Failure> {
     let QuotaCommand::List { ask } = command;
-    let quotas = ask.ask(async |client| client.quotas().await)?;
+    let quotas = ask.ask(async |client| client.send(ops::Quotas::default()).await)?;
     if out.json(&quotas) {
         return Ok(());
     }

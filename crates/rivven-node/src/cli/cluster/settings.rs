@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
-use rivven_admin::{SettingBody, SettingsBody};
+use rivven_admin::internal::{ConfigureBody, Json, SettingBody, SettingsBody, ops};
 use rivven_cluster::topics::SettingKey;
 
 use crate::cli::{
@@ -48,7 +48,7 @@ pub(crate) enum SettingsCommand {
 pub(crate) fn run(command: SettingsCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
         SettingsCommand::List { ask } => {
-            let all = ask.ask(async |client| client.settings().await)?;
+            let all = ask.ask(async |client| client.send(ops::Settings).await)?;
             if out.json(&all) {
                 return Ok(());
             }
@@ -64,7 +64,7 @@ pub(crate) fn run(command: SettingsCommand, out: &mut Output) -> Result<(), Fail
             out.table(table);
         }
         SettingsCommand::Get { name, ask } => {
-            let settings = ask.ask(async |client| client.settings().await)?;
+            let settings = ask.ask(async |client| client.send(ops::Settings).await)?;
             let setting = find(&settings, &name)?;
             out.done(setting, &setting.value);
         }
@@ -74,7 +74,7 @@ pub(crate) fn run(command: SettingsCommand, out: &mut Output) -> Result<(), Fail
             out.line(format_args!("{name} is {value}"));
         }
         SettingsCommand::Unset { name, change } => {
-            let settings = change.ask(async |client| client.settings().await)?;
+            let settings = change.ask(async |client| client.send(ops::Settings).await)?;
             find(&settings, &name)?;
             configure(&change, &name, None)?;
             out.fields(serde_json::json!({ "name": name, "value": known_default(&name) }));
@@ -89,8 +89,9 @@ pub(crate) fn run(command: SettingsCommand, out: &mut Output) -> Result<(), Fail
 
 fn configure(change: &ChangeArgs, name: &str, value: Option<String>) -> Result<(), Failure> {
     let settings = BTreeMap::from([(name.to_owned(), value)]);
+    let body = Json::new(&ConfigureBody { settings });
     change
-        .ask(async |client| client.configure(settings).await)
+        .ask(async |client| client.send(ops::Configure { body }).await)
         .map(drop)
 }
 

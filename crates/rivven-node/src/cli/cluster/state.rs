@@ -1,7 +1,7 @@
 //! `rivven-node state`: queries and changes the replicated state machines that a program runs with `rivven-state`.
 
 use clap::Subcommand;
-use rivven_admin::StateAnswerBody;
+use rivven_admin::internal::{Json, StateAnswerBody, ops};
 use rivven_cluster::transport::random_bytes;
 use rivven_types::internal::shell_option;
 
@@ -83,11 +83,13 @@ pub(crate) fn run(command: StateCommand, out: &mut Output) -> Result<(), Failure
             local,
             asked,
         } => {
-            let query = json_of(json)?;
-            print(
-                &asked.ask(async |client| client.query_state(&name, &query, local).await)?,
-                out,
-            );
+            let query = ops::QueryState {
+                name,
+                json: Some(json_of(json)?),
+                local,
+                at_least: None,
+            };
+            print(&asked.ask(async |client| client.send(query).await)?, out);
         }
         StateCommand::Propose {
             name,
@@ -101,20 +103,20 @@ pub(crate) fn run(command: StateCommand, out: &mut Output) -> Result<(), Failure
             lose_acknowledged,
             change,
         } => {
-            let done = change.ask(async |client| {
-                if lose_acknowledged {
-                    client.skip_acknowledged_command(&name, index).await
-                } else {
-                    client.skip_command(&name, index).await
-                }
-            })?;
+            let skip = ops::SkipCommand {
+                name: name.clone(),
+                skip: index,
+                lose_acknowledged,
+            };
+            let done = change.ask(async |client| client.send(skip).await)?;
             out.done(
                 &done,
                 format!("the replicas of state {name} leave out command {index}"),
             );
         }
         StateCommand::Delete { name, change } => {
-            let done = change.ask(async |client| client.delete_state(&name).await)?;
+            let done =
+                change.ask(async |client| client.send(ops::DeleteState { name: name.clone() }).await)?;
             out.done(
                 &done,
                 format!("state {name} is deleted; its files stay in `states/{name}` of each data directory"),
@@ -137,9 +139,14 @@ fn propose(
             format!("{:032x}", u128::from_le_bytes(random))
         }
     };
+    let command = ops::ProposeCommand {
+        name: name.to_owned(),
+        key: Some(key.clone()),
+        body: Json::text(json),
+    };
     let mut is_unknown = false;
     let proposed = change.ask(async |client| {
-        let proposed = client.propose_command(name, json, &key).await;
+        let proposed = client.send(command).await;
         is_unknown = proposed.as_ref().is_err_and(needs_repeat);
         proposed
     });

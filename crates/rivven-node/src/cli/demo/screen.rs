@@ -9,7 +9,7 @@ use std::{
 };
 
 use comfy_table::{Table, presets::UTF8_BORDERS_ONLY};
-use rivven_admin::AssignmentsBody;
+use rivven_admin::internal::AssignmentsBody;
 use rivven_cluster::NodeId;
 use tokio::time::Instant;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_admin::CreateTopicBody;
+use rivven_admin::internal::{CreateTopicBody, Json, ops};
 use rivven_cluster::NodeId;
 use tokio::time::Instant;
 
@@ -70,9 +70,15 @@ async fn create_topic(harness: &Harness, asked: NodeId, screen: &mut Screen<'_>)
         name: "orders".into(),
         partitions: PARTITIONS,
         replication_factor: Some(REPLICAS),
+        ..Default::default()
     };
     screen.begin("creating topic orders");
-    harness.client(asked)?.create_topic(&topic).await?;
+    harness
+        .client(asked)?
+        .send(ops::CreateTopic {
+            body: Json::new(&topic),
+        })
+        .await?;
     let partitions = usize::try_from(PARTITIONS)?;
     let assignments = harness
         .wait_partition_leaders(asked, partitions, &[], STEP_TIMEOUT)

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use comfy_table::Table;
-use rivven_admin::{KeyBody, ListingBody};
+use rivven_admin::internal::{KeyBody, ListingBody};
 use rivven_cluster::{
     Consistency,
     keys::{KeyRange, KvListing},

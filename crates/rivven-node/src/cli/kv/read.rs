@@ -4,7 +4,7 @@ use std::io::Write as _;
 
 use clap::Args;
 use comfy_table::Table;
-use rivven_admin::{ChangesBody, KeyBody};
+use rivven_admin::internal::{ChangesBody, KeyBody};
 use rivven_cluster::{
     Consistency, KvEntry,
     keys::{KeyRange, KvEvent, KvUpdate, KvWatchError, WatchFrom},

@@ -5,7 +5,7 @@ mod syntax;
 use std::io::{self, Write as _};
 
 use clap::Args;
-use rivven_admin::KeyBody;
+use rivven_admin::internal::KeyBody;
 use rivven_cluster::{
     KvTxn,
     keys::{KvCommitted, KvOpResult},

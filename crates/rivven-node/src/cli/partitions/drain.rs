@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use hyper::StatusCode;
-use rivven_admin::DrainBody;
+use rivven_admin::internal::{DrainBody, ops};
 use rivven_cluster::NodeId;
 use tokio::time::Instant;
 
@@ -56,7 +56,12 @@ pub(crate) fn drain(args: &DrainArgs, out: &mut Output) -> Result<(), Failure> {
     let deadline = Instant::now() + args.timeout.min(LONGEST_WAIT);
     let drained = block_on(async {
         let mut client = args.change.client().await?.with_timeout(STEP + ANSWER_TIME);
-        let mut body = client.drain(node, Duration::ZERO).await?;
+        let mut body = client
+            .send(ops::Drain {
+                id: node,
+                wait_ms: None,
+            })
+            .await?;
         let mut shown = Vec::new();
         while args.wait && !body.safe_to_stop && Instant::now() < deadline && !out.is_lost() {
             if shown != body.waits && !out.is_json() {
@@ -97,7 +102,8 @@ pub(crate) fn drain(args: &DrainArgs, out: &mut Output) -> Result<(), Failure> {
 async fn next(client: &mut AdminClient, node: NodeId, deadline: Instant) -> Result<DrainBody, ClientError> {
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
-        match client.drain(node, STEP.min(left)).await {
+        let wait_ms = u64::try_from(STEP.min(left).as_millis()).ok();
+        match client.send(ops::Drain { id: node, wait_ms }).await {
             Err(ClientError::Refused { status, .. })
                 if status == StatusCode::SERVICE_UNAVAILABLE && !left.is_zero() =>
             {
@@ -116,7 +122,9 @@ fn show_waits(body: &DrainBody, out: &mut Output) {
 
 pub(crate) fn resume(args: &ResumeArgs, out: &mut Output) -> Result<(), Failure> {
     let node = args.node;
-    let resumed = args.change.ask(async |client| client.resume(node).await)?;
+    let resumed = args
+        .change
+        .ask(async |client| client.send(ops::Resume { id: node }).await)?;
     let text = format!("node {node} may lead again; the controller moves leaders back over time");
     out.done(&resumed, text);
     Ok(())

@@ -7,21 +7,17 @@ mod elect;
 use std::{collections::BTreeMap, fmt::Display};
 
 use clap::{Args, Subcommand};
-use rivven_admin::{
-    AssignmentsBody, ChangeTopicBody, CreateTopicBody, NewTopicBody, TopicBody,
-    internal::{Endpoint, endpoints},
+use rivven_admin::internal::{
+    AssignmentsBody, ChangeTopicBody, CreateTopicBody, Json, Paging, TopicsBody, ops,
 };
 use rivven_types::internal::shell_option;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 
-use crate::{
-    cli::streams::trim,
-    cli::{
-        args::{AskArgs, ChangeArgs, setting::setting},
-        failure::Failure,
-        output::{Output, joined, printable, table},
-    },
-    client::percent_encoded,
+use crate::cli::{
+    args::{AskArgs, ChangeArgs, setting::setting},
+    failure::Failure,
+    output::{Output, joined, printable, table},
+    streams::trim,
 };
 
 #[derive(Debug, Subcommand)]
@@ -89,36 +85,6 @@ struct Page<T> {
     more: Option<bool>,
 }
 
-/// Answer about a topic, with the settings that are set for the topic itself.
-#[derive(Serialize, Deserialize)]
-struct WithSettings<T> {
-    #[serde(flatten)]
-    topic: T,
-    #[serde(default)]
-    settings: BTreeMap<String, String>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Topics {
-    topics: Vec<WithSettings<TopicBody>>,
-}
-
-impl PageArgs {
-    fn get<A, T: DeserializeOwned>(
-        &self,
-        mut endpoint: Endpoint<A>,
-        ask: &AskArgs,
-    ) -> Result<Page<T>, Failure> {
-        if let Some(limit) = self.limit {
-            endpoint = endpoint.query(format!("limit={limit}"));
-        }
-        if let Some(after) = &self.after {
-            endpoint = endpoint.query(format!("start_after={}", percent_encoded(after)));
-        }
-        ask.ask(async |client| client.call(endpoint.answering()).await)
-    }
-}
-
 /// Tells how to continue after the entry `last`, if there are more.
 fn continuation(more: Option<bool>, last: Option<impl Display>, out: &mut Output) {
     if let (Some(true), Some(last)) = (more, last) {
@@ -149,7 +115,11 @@ pub(crate) fn run(command: TopicCommand, out: &mut Output) -> Result<(), Failure
                 replication_factor,
                 settings: settings.into_iter().collect(),
             };
-            let changed = change.ask(async |client| client.change_topic(&name, &body).await)?;
+            let request = ops::ChangeTopic {
+                name: name.clone(),
+                body: Json::new(&body),
+            };
+            let changed = change.ask(async |client| client.send(request).await)?;
             out.done(&changed, format_args!("changed {name}"));
             if let Some(notice) = changed.notice.as_ref().filter(|_| !out.is_json()) {
                 out.line(printable(notice));
@@ -163,7 +133,11 @@ pub(crate) fn run(command: TopicCommand, out: &mut Output) -> Result<(), Failure
 }
 
 fn list(page: &PageArgs, ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
-    let topics: Page<Topics> = page.get(endpoints::TOPICS, ask)?;
+    let paging = Paging {
+        limit: page.limit,
+        start_after: page.after.clone(),
+    };
+    let topics = ask.ask(async |client| client.send_as::<Page<TopicsBody>>(ops::Topics { paging }).await)?;
     if out.json(&topics) {
         return Ok(());
     }
@@ -171,34 +145,48 @@ fn list(page: &PageArgs, ask: &AskArgs, out: &mut Output) -> Result<(), Failure>
     if out.is_wide() {
         table.set_header(["TOPIC", "PARTITIONS", "REPLICAS", "SETTINGS"]);
     }
-    for WithSettings { topic, settings } in &topics.body.topics {
+    for topic in &topics.body.topics {
         let partitions = topic.partitions;
         let factor = topic.replication_factor;
         let mut row = vec![topic.name.clone(), partitions.to_string(), factor.to_string()];
-        let settings = settings
+        let settings = topic
+            .settings
             .iter()
             .map(|(key, value)| format!("{key}={}", printable(value)));
         row.extend(out.is_wide().then(|| joined(settings, " ")));
         table.add_row(row);
     }
     out.table(table);
-    continuation(
-        topics.more,
-        topics.body.topics.last().map(|last| &last.topic.name),
-        out,
-    );
+    continuation(topics.more, topics.body.topics.last().map(|last| &last.name), out);
     Ok(())
 }
 
 /// Shows the partitions of a topic, and its settings.
 fn show(name: &str, page: &PageArgs, ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
-    let shown: Page<WithSettings<AssignmentsBody>> =
-        page.get(endpoints::TOPIC.at(percent_encoded(name)), ask)?;
+    let start_after = page
+        .after
+        .as_deref()
+        .map(str::parse::<u32>)
+        .transpose()
+        .map_err(|_| {
+            Failure::usage(
+                "bad-parameter",
+                "--after is not the number of a partition; name one, or leave the topic out",
+            )
+        })?;
+    let request = ops::Topic {
+        name: name.to_owned(),
+        paging: Paging {
+            limit: page.limit,
+            start_after,
+        },
+    };
+    let shown = ask.ask(async |client| client.send_as::<Page<AssignmentsBody>>(request).await)?;
     if out.json(&shown) {
         return Ok(());
     }
     let mut table = table(["PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC", "ELIGIBLE"]);
-    for partition in &shown.body.topic.partitions {
+    for partition in &shown.body.partitions {
         let leader = partition
             .leader
             .map_or("none".into(), |leader| leader.to_string());
@@ -216,7 +204,7 @@ fn show(name: &str, page: &PageArgs, ask: &AskArgs, out: &mut Output) -> Result<
         out.line("");
         out.table(settings_table(&shown.body.settings));
     }
-    let last = shown.body.topic.partitions.last();
+    let last = shown.body.partitions.last();
     continuation(shown.more, last.map(|last| last.partition), out);
     Ok(())
 }
@@ -261,17 +249,21 @@ fn create(args: &CreateArgs, out: &mut Output) -> Result<(), Failure> {
     let mut created = Vec::new();
     let result = args.change.ask(async |client| {
         for name in &args.names {
-            let mut body = NewTopicBody::from(CreateTopicBody {
+            let settings = args
+                .settings
+                .iter()
+                .filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
+            let body = CreateTopicBody {
                 name: name.clone(),
                 partitions: args.partitions,
                 replication_factor: args.replication_factor,
-            });
-            body.settings.extend(
-                args.settings
-                    .iter()
-                    .filter_map(|(key, value)| Some((key.clone(), value.clone()?))),
-            );
-            let answer = client.call_with(endpoints::CREATE_TOPIC, &body).await?;
+                settings: settings.collect(),
+            };
+            let answer = client
+                .send(ops::CreateTopic {
+                    body: Json::new(&body),
+                })
+                .await?;
             created.push(CreatedTopic {
                 name,
                 id: answer.id,

@@ -3,6 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use clap::Args;
+use rivven_admin::internal::ops;
 use rivven_cluster::lifecycle::{BackupKind, BackupNote, BackupRun, BackupVolume};
 
 use crate::{
@@ -74,10 +75,11 @@ impl SourceArgs {
     /// Starts to receive the backup.
     pub(super) async fn open(&self) -> Result<SnapshotStream, Failure> {
         let client = self.ask.client().await?.with_timeout(SNAPSHOT_TIME);
-        Ok(match self.stale {
-            _ if self.without_states => client.snapshot_without_states(self.stale).await?,
-            true => client.stale_snapshot().await?,
-            false => client.snapshot().await?,
-        })
+        let request = ops::Snapshot {
+            consistency: self.stale.then_some(ReadLevel::Stale),
+            without_states: self.without_states,
+            available: false,
+        };
+        Ok(client.snapshot(request).await?)
     }
 }

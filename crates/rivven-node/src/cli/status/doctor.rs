@@ -1,6 +1,7 @@
 //! `rivven-node doctor`: measures all nodes, and says what to correct.
 
 use clap::Args;
+use rivven_admin::internal::ops;
 use rivven_cluster::{
     HealthState,
     monitoring::{Diagnosis, HealthFinding},
@@ -24,7 +25,7 @@ pub(crate) struct DoctorArgs {
 }
 
 pub(crate) fn run(args: &DoctorArgs, out: &mut Output) -> Result<(), Failure> {
-    let diagnosis = args.ask.ask(async |client| client.doctor().await)?;
+    let diagnosis = args.ask.ask(async |client| client.send(ops::Doctor).await)?;
     if !out.json(&diagnosis) {
         out.line(text(&diagnosis));
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use comfy_table::Table;
-use rivven_admin::HealthBody;
+use rivven_admin::internal::HealthBody;
 use rivven_cluster::{
     HealthState,
     monitoring::{HealthFinding, NodeHealth},

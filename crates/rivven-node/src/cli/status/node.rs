@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use comfy_table::Table;
-use rivven_admin::{MembersBody, StatusBody};
+use rivven_admin::internal::{MembersBody, StatusBody};
 
 use crate::cli::output::{Output, printable, table};
 

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use comfy_table::Table;
-use rivven_admin::HealthBody;
+use rivven_admin::internal::HealthBody;
 use rivven_cluster::monitoring::{GroupStatus, TopicStatus};
 
 use super::text::ago;

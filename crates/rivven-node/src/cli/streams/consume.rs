@@ -7,7 +7,7 @@ use futures_util::{
     StreamExt as _,
     stream::{self, LocalBoxStream},
 };
-use rivven_admin::RecordBody;
+use rivven_admin::internal::RecordBody;
 use rivven_cluster::{Client, Lapsed, Position, TopicId};
 use rivven_consumer::{ConsumeError, Consumer, ConsumerOptions, OutOfRange, StartAt};
 use rivven_group::{Groups, PartitionId};

@@ -3,19 +3,16 @@
 mod delete;
 
 use clap::{Args, Subcommand};
-use rivven_admin::{GroupBody, GroupsBody, ResetBody, internal::endpoints};
+use rivven_admin::internal::{Edge, GroupBody, GroupsBody, ResetBody, ops};
 use rivven_consumer::StartAt;
 use rivven_types::internal::ShellCommand;
 
 use self::delete::DeleteArgs;
 use super::place::Place;
-use crate::{
-    cli::{
-        args::{AskArgs, ChangeArgs},
-        failure::Failure,
-        output::{Output, counted, or_dash, printable, table},
-    },
-    client::percent_encoded,
+use crate::cli::{
+    args::{AskArgs, ChangeArgs},
+    failure::Failure,
+    output::{Output, counted, or_dash, printable, table},
 };
 
 #[derive(Debug, Subcommand)]
@@ -68,56 +65,52 @@ pub(crate) struct ResetArgs {
 
 pub(crate) fn run(command: GroupCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
-        GroupCommand::List(ask) => list(
-            &ask.ask(async |client| client.call(endpoints::GROUPS).await)?,
-            out,
-        ),
+        GroupCommand::List(ask) => list(&ask.ask(async |client| client.send(ops::Groups).await)?, out),
         GroupCommand::Describe { name, ask } => {
-            let endpoint = endpoints::GROUP.at(percent_encoded(&name));
-            describe(&ask.ask(async |client| client.call(endpoint).await)?, out);
+            describe(
+                &ask.ask(async |client| client.send(ops::Group { name }).await)?,
+                out,
+            );
         }
         GroupCommand::Evict { name, member, change } => evict(&name, &member, &change, out)?,
         GroupCommand::Reset(args) => {
-            let endpoint = endpoints::RESET_GROUP
-                .at(percent_encoded(&args.name))
-                .query(query(&args)?);
-            reset(&args.change.ask(async |client| client.call(endpoint).await)?, out);
+            let request = reset_request(&args)?;
+            reset(&args.change.ask(async |client| client.send(request).await)?, out);
         }
         GroupCommand::Delete(args) => delete::run(&args, out)?,
     }
     Ok(())
 }
 
-fn query(args: &ResetArgs) -> Result<String, Failure> {
-    let to = match args.to {
-        Place::At(StartAt::Earliest) => "to=earliest".to_owned(),
-        Place::At(StartAt::Latest) => "to=latest".to_owned(),
-        Place::At(StartAt::TimeMs(time_ms)) => format!("time_ms={time_ms}"),
-        Place::Offset(offset) => format!("offset={offset}"),
+fn reset_request(args: &ResetArgs) -> Result<ops::ResetGroup, Failure> {
+    let mut request = ops::ResetGroup {
+        name: args.name.clone(),
+        topic: args.topic.clone(),
+        partition: args.partition,
+        plan: args.plan,
+        ..Default::default()
+    };
+    match args.to {
+        Place::At(StartAt::Earliest) => request.to = Some(Edge::Earliest),
+        Place::At(StartAt::Latest) => request.to = Some(Edge::Latest),
+        Place::At(StartAt::TimeMs(time_ms)) => request.moment.time_ms = Some(time_ms),
+        Place::Offset(offset) => request.offset = Some(offset),
         Place::At(_) | Place::Last(_) => {
             return Err(Failure::usage(
                 "bad-parameter",
                 "--to takes earliest, latest, an offset or a time",
             ));
         }
-    };
-    let topic = args
-        .topic
-        .as_ref()
-        .map(|topic| format!("&topic={}", percent_encoded(topic)));
-    let partition = args.partition.map(|partition| format!("&partition={partition}"));
-    Ok(format!(
-        "{to}{}{}&plan={}",
-        topic.unwrap_or_default(),
-        partition.unwrap_or_default(),
-        args.plan
-    ))
+    }
+    Ok(request)
 }
 
 fn evict(name: &str, member: &str, change: &ChangeArgs, out: &mut Output) -> Result<(), Failure> {
-    let query = format!("member={}", percent_encoded(member));
-    let endpoint = endpoints::EVICT_MEMBER.at(percent_encoded(name)).query(query);
-    let evicted = change.ask(async |client| client.call(endpoint).await)?;
+    let request = ops::EvictMember {
+        name: name.to_owned(),
+        member: member.to_owned(),
+    };
+    let evicted = change.ask(async |client| client.send(request).await)?;
     let partitions = match evicted.has_left {
         true => "its partitions are free for the other members".to_owned(),
         false => format!(

@@ -2,6 +2,7 @@
 
 use std::{fs, path::PathBuf};
 
+use rivven_admin::internal::{Json, ops};
 use rivven_cluster::{
     ClusterConfig, NodeId,
     access::TrustChange,
@@ -132,7 +133,13 @@ impl Fixture {
             certificate: None,
         };
         let mut client = self.node(ASKED).client();
-        let refused = client.change_trust(ASKED, &change).await.unwrap_err();
+        let refused = client
+            .send(ops::ChangeTrust {
+                id: ASKED,
+                body: Json::new(&change),
+            })
+            .await
+            .unwrap_err();
         assert_eq!(refused.code(), "trust-refused");
     }
 
@@ -189,7 +196,12 @@ impl Fixture {
 
     /// Leaders of all partitions.
     async fn leaders(&self) -> Vec<Option<NodeId>> {
-        let assignments = self.node(ASKED).client().assignments().await.unwrap();
+        let assignments = self
+            .node(ASKED)
+            .client()
+            .send(ops::Assignments::default())
+            .await
+            .unwrap();
         assignments
             .partitions
             .iter()

@@ -3,6 +3,7 @@
 use std::{fs, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use rivven_admin::internal::ops;
 use rivven_cluster::{
     BootEpoch, ClusterConfig, NodeId, PeerAddr, SwimConfig, SwimNode, identity::NodeIdentity,
     membership::InstanceId,
@@ -76,8 +77,8 @@ impl Fixture {
     /// Identity of a member, as all who read gossip know it.
     pub(super) async fn identity_of(&self, id: NodeId) -> LocalIdentity {
         let mut client = self.node(ASKED).client();
-        let status = client.status().await.unwrap();
-        let members = client.members().await.unwrap().members;
+        let status = client.send(ops::Status).await.unwrap();
+        let members = client.send(ops::Members::default()).await.unwrap().members;
         let member = members.iter().find(|member| member.node_id == id).unwrap();
         LocalIdentity {
             cluster: status.cluster_id.parse().unwrap(),
@@ -154,7 +155,7 @@ impl Fixture {
     pub(super) async fn forge_departure(&self) {
         let mut client = self.node(ASKED).client();
         let mut incarnation = async || {
-            let members = client.members().await?.members;
+            let members = client.send(ops::Members::default()).await?.members;
             let member = members.into_iter().find(|member| member.node_id == OTHER);
             let member = member.filter(|member| member.state == "alive");
             member.map(|member| member.incarnation).context("it is not alive")

@@ -1,6 +1,6 @@
 //! Check that a directory holds the present authority of the asked cluster, before anything is changed.
 
-use rivven_admin::MemberAuthoritiesBody;
+use rivven_admin::internal::MemberAuthoritiesBody;
 use rivven_transport::identity::Rotation;
 
 use super::survey::trusted;

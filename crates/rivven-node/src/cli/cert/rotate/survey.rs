@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use data_encoding::HEXLOWER;
-use rivven_admin::{AuthoritiesBody, CertificatesBody, MemberAuthoritiesBody, TokensBody};
+use rivven_admin::internal::{AuthoritiesBody, CertificatesBody, MemberAuthoritiesBody, TokensBody, ops};
 use rivven_cluster::NodeId;
 use rivven_transport::identity::{CertificateRecord, Rotation};
 
@@ -27,13 +27,13 @@ impl Survey {
         client: &mut AdminClient,
         own: Option<CertificateRecord>,
     ) -> Result<Self, ClientError> {
-        let AuthoritiesBody { members } = client.authorities().await?;
-        let TokensBody { tokens } = client.tokens().await?;
+        let AuthoritiesBody { members } = client.send(ops::Authorities).await?;
+        let TokensBody { tokens } = client.send(ops::Tokens::default()).await?;
         let valid = tokens.into_iter().filter(|token| token.state == "valid");
         Ok(Self {
             tokens: valid.map(|token| token.name).collect(),
             members,
-            certificates: client.certificates().await?,
+            certificates: client.send(ops::Certificates::default()).await?,
             own,
             failed: BTreeMap::new(),
         })

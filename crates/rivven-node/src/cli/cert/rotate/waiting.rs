@@ -6,7 +6,7 @@ use std::{
 };
 
 use data_encoding::HEXLOWER;
-use rivven_admin::MemberAuthoritiesBody;
+use rivven_admin::internal::MemberAuthoritiesBody;
 use rivven_transport::identity::{
     CA_FILE, CA_KEY_FILE, CertificateRecord, Holder, OLD_CA_FILE, Rotation, RotationStage, Subject,
 };

@@ -3,18 +3,15 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use rivven_admin::{TopicOffsetsBody, internal::endpoints};
+use rivven_admin::internal::{TopicOffsetsBody, ops};
 
-use crate::{
-    cli::{
-        args::{
-            ChangeArgs,
-            confirm::{is_confirmed, is_typed},
-        },
-        failure::Failure,
-        output::{Output, counted},
+use crate::cli::{
+    args::{
+        ChangeArgs,
+        confirm::{is_confirmed, is_typed},
     },
-    client::percent_encoded,
+    failure::Failure,
+    output::{Output, counted},
 };
 
 #[derive(Debug, Args)]
@@ -38,7 +35,11 @@ pub(super) fn run(args: &DeleteArgs, out: &mut Output) -> Result<(), Failure> {
     let mut deleted = Vec::new();
     let result = args.change.ask(async |client| {
         for name in &args.names {
-            client.delete_topic(name).await?;
+            client
+                .send(ops::DeleteTopic {
+                    name: name.to_owned(),
+                })
+                .await?;
             deleted.push(name);
         }
         Ok(())
@@ -53,8 +54,10 @@ pub(super) fn run(args: &DeleteArgs, out: &mut Output) -> Result<(), Failure> {
 }
 
 fn require_confirmation(name: &str, change: &ChangeArgs) -> Result<(), Failure> {
-    let endpoint = endpoints::TOPIC_OFFSETS.at(percent_encoded(name));
-    let content = change.ask(async |client| match client.call(endpoint).await {
+    let request = ops::TopicOffsets {
+        topic: name.to_owned(),
+    };
+    let content = change.ask(async |client| match client.send(request).await {
         Ok(topic) => Ok(content(&topic)),
         // If the topic does not exist, do not ask for confirmation. The delete request will report the unknown topic.
         Err(error) if error.code() == "unknown-topic" => Ok(None),

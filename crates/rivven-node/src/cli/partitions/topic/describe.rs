@@ -1,20 +1,19 @@
 //! `rivven-node topic describe`.
 
 use comfy_table::Table;
-use rivven_admin::{TopicGroupBody, TopicOffsetsBody, internal::endpoints};
+use rivven_admin::internal::{TopicGroupBody, TopicOffsetsBody, ops};
 
-use crate::{
-    cli::{
-        args::AskArgs,
-        failure::Failure,
-        output::{Output, counted, joined, or_dash, sizes::size, table},
-    },
-    client::percent_encoded,
+use crate::cli::{
+    args::AskArgs,
+    failure::Failure,
+    output::{Output, counted, joined, or_dash, sizes::size, table},
 };
 
 pub(super) fn run(name: &str, ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
-    let endpoint = endpoints::TOPIC_OFFSETS.at(percent_encoded(name));
-    let topic = ask.ask(async |client| client.call(endpoint).await)?;
+    let request = ops::TopicOffsets {
+        topic: name.to_owned(),
+    };
+    let topic = ask.ask(async |client| client.send(request).await)?;
     if out.json(&topic) {
         return Ok(());
     }

@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use clap::Args;
-use rivven_admin::{PartitionBody, PositionBody, internal::endpoints};
+use rivven_admin::internal::{PartitionBody, PositionBody, ops};
 use rivven_cluster::{NodeId, advice::shell_quoted, lifecycle::BackupKind};
 use serde::Serialize;
 
@@ -13,7 +13,7 @@ use crate::{
         failure::Failure,
         output::{Output, joined},
     },
-    client::{AdminClient, ClientError, percent_encoded},
+    client::{AdminClient, ClientError},
 };
 
 /// Elect leaders for partitions that have none, at the risk of losing records.
@@ -80,19 +80,27 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
     let mut failed = None;
     let mut backup = None;
     let result = args.change.ask(async |client| {
-        let nodes = client.nodes().await?.nodes.into_iter();
+        let nodes = client.send(ops::Nodes::default()).await?.nodes.into_iter();
         let running = nodes.filter(|node| ["active", "draining"].contains(&node.status.as_str()));
         let running: BTreeSet<NodeId> = running.map(|node| node.node_id).collect();
         let mut partitions = match &args.name {
-            Some(name) => client.topic(name).await?.partitions,
-            None => client.assignments().await?.partitions,
+            Some(name) => {
+                client
+                    .send(ops::Topic {
+                        name: name.to_owned(),
+                        ..Default::default()
+                    })
+                    .await?
+                    .partitions
+            }
+            None => client.send(ops::Assignments::default()).await?.partitions,
         };
         partitions.retain(|one| args.partition.is_none_or(|number| number == one.partition));
         found = partitions.len();
         if args.plan {
             // The backups only add a hint to the plan.
             let notes = client
-                .health()
+                .send(ops::Health)
                 .await
                 .map(|health| health.backups)
                 .unwrap_or_default();
@@ -112,10 +120,13 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
             let is_replica = node.is_some_and(|node| one.replicas.contains(&node));
             let PartitionBody { topic, partition, .. } = one;
             if let (Some(node), Some(reason), false) = (node, &args.reason, args.plan) {
-                let topic = percent_encoded(&topic);
-                let reason = percent_encoded(reason);
-                let query = format!("topic={topic}&partition={partition}&node={node}&reason={reason}");
-                let elected = client.call(endpoints::ELECT_UNCLEAN.query(query)).await;
+                let request = ops::ElectUnclean {
+                    topic: topic.clone(),
+                    partition,
+                    node,
+                    reason: reason.clone(),
+                };
+                let elected = client.send(request).await;
                 // The election of a replica can break only one rule: that the replica has not failed.
                 if is_replica
                     && elected
@@ -214,8 +225,11 @@ async fn are_all_empty(client: &mut AdminClient, partitions: &[PartitionBody]) -
 
 /// Positions of the replicas of a partition.
 async fn positions(client: &mut AdminClient, of: &PartitionBody) -> Result<Vec<PositionBody>, ClientError> {
-    let query = format!("topic={}&partition={}", percent_encoded(&of.topic), of.partition);
-    Ok(client.call(endpoints::POSITIONS.query(query)).await?.replicas)
+    let request = ops::Positions {
+        topic: of.topic.clone(),
+        partition: of.partition,
+    };
+    Ok(client.send(request).await?.replicas)
 }
 
 /// Running replica to elect: the `wanted` one, or else the one with the greatest position. Among equals it is the first

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
-use rivven_admin::{
-    DiagnosisBody, FeaturesBody, HealthBody, MembersBody, MembershipBody, NodesBody, SettingsBody, StatusBody,
+use rivven_admin::internal::{
+    DiagnosisBody, FeaturesBody, HealthBody, MembersBody, MembershipBody, NodesBody, SettingsBody,
+    StatusBody, ops,
 };
 use rivven_cluster::monitoring::DebugInfo;
 
@@ -34,17 +35,17 @@ impl Answers {
     pub(super) async fn collect(client: &mut AdminClient) -> Result<Self, ClientError> {
         // Send the `status` request first and alone. The node that answers it gets all further requests. A node can
         // answer `status` even if it cannot reach its peers.
-        let status = client.status().await?;
+        let status = client.send(ops::Status).await?;
         let parallel = || client.renew(REQUEST_TIMEOUT);
         let (health, doctor, membership, gossip, registrations, features, settings, nodes) = tokio::join!(
-            Box::pin(async { parallel().health().await }),
-            Box::pin(async { parallel().doctor().await }),
-            Box::pin(async { parallel().membership().await }),
-            Box::pin(async { parallel().members().await }),
-            Box::pin(async { parallel().nodes().await }),
-            Box::pin(async { parallel().features().await }),
-            Box::pin(async { parallel().settings().await }),
-            Box::pin(async { parallel().debug_info().await }),
+            Box::pin(async { parallel().send(ops::Health).await }),
+            Box::pin(async { parallel().send(ops::Doctor).await }),
+            Box::pin(async { parallel().send(ops::Membership).await }),
+            Box::pin(async { parallel().send(ops::Members::default()).await }),
+            Box::pin(async { parallel().send(ops::Nodes::default()).await }),
+            Box::pin(async { parallel().send(ops::Features).await }),
+            Box::pin(async { parallel().send(ops::Settings).await }),
+            Box::pin(async { parallel().send(ops::Debug).await }),
         );
         Ok(Self {
             status,

@@ -1,17 +1,16 @@
 //! `rivven-node group delete`.
 
+use std::collections::BTreeSet;
+
 use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser};
-use rivven_admin::internal::endpoints;
+use rivven_admin::internal::ops;
 use rivven_types::internal::shell_option;
 use serde::Serialize;
 
-use crate::{
-    cli::{
-        args::{ChangeArgs, confirm::is_confirmed},
-        failure::Failure,
-        output::{Output, counted, joined},
-    },
-    client::percent_encoded,
+use crate::cli::{
+    args::{ChangeArgs, confirm::is_confirmed},
+    failure::Failure,
+    output::{Output, counted, joined},
 };
 
 /// Maximum number of group names that one message lists.
@@ -56,8 +55,8 @@ struct Outcome {
 pub(super) fn run(args: &DeleteArgs, out: &mut Output) -> Result<(), Failure> {
     // A single group needs no dry run, and its result has the JSON of its own route.
     if let ([name], None, false) = (&args.names[..], &args.topic, args.plan) {
-        let endpoint = endpoints::DELETE_GROUP.at(percent_encoded(name));
-        let done = args.change.ask(async |client| client.call(endpoint).await)?;
+        let request = ops::DeleteGroup { name: name.clone() };
+        let done = args.change.ask(async |client| client.send(request).await)?;
         out.done(&done, format!("deleted group {name}"));
         return Ok(());
     }
@@ -100,42 +99,46 @@ impl DeleteArgs {
         if self.confirm.is_some() {
             return self.request(self.choices(), false);
         }
-        let names = plan.deleted.iter().map(|name| parameter("name", name));
+        let names = plan.deleted.into_iter().map(by_name);
         let mut outcome = self.request(names.collect(), false)?;
         outcome.in_use.extend(plan.in_use);
         Ok(outcome)
     }
 
-    /// Converts the command line's selection of groups to query parameters. Groups are selected by name, by prefix or
-    /// with `--all`.
-    fn choices(&self) -> Vec<String> {
-        let mut choices: Vec<_> = self.names.iter().map(|name| parameter("name", name)).collect();
-        choices.extend(self.prefix.iter().map(|prefix| parameter("prefix", prefix)));
-        choices.extend(self.all.then(|| "&all=true".to_owned()));
-        choices.sort();
-        choices.dedup();
-        choices
+    /// One request for each name, or a single one for the prefix or `--all`.
+    fn choices(&self) -> Vec<ops::DeleteGroups> {
+        if self.names.is_empty() {
+            return vec![ops::DeleteGroups {
+                prefix: self.prefix.clone(),
+                all: self.all,
+                ..Default::default()
+            }];
+        }
+        let names = BTreeSet::from_iter(self.names.iter().cloned());
+        names.into_iter().map(by_name).collect()
     }
 
     /// Requests the deletion of the groups that `choices` select, or only a plan if `is_plan` is set. Sends one request
     /// for each page of groups.
-    fn request(&self, choices: Vec<String>, is_plan: bool) -> Result<Outcome, Failure> {
-        let topic: String = self.topic.iter().map(|topic| parameter("topic", topic)).collect();
+    fn request(&self, choices: Vec<ops::DeleteGroups>, is_plan: bool) -> Result<Outcome, Failure> {
         let mut outcome = Outcome::default();
         let asked = self.change.ask(async |client| {
-            for choice in choices {
-                let mut next = Some(String::new());
-                while let Some(start) = next {
-                    let query = format!("plan={is_plan}{choice}{topic}{start}");
-                    let page = match client.call(endpoints::DELETE_GROUPS.query(query)).await {
+            for mut request in choices {
+                request.topic.clone_from(&self.topic);
+                request.plan = is_plan;
+                loop {
+                    let page = match client.send(request.clone()).await {
                         // The group has disappeared since the plan was made, so there is nothing to delete.
                         Err(error) if !is_plan && error.code() == "unknown-group" => break,
                         page => page?,
                     };
-                    next = page.next.map(|last| parameter("start_after", &last));
                     outcome.deleted.extend(page.deleted);
                     outcome.offsets += page.offsets;
                     outcome.in_use.extend(page.in_use);
+                    request.start_after = page.next;
+                    if request.start_after.is_none() {
+                        break;
+                    }
                 }
             }
             Ok(())
@@ -189,8 +192,11 @@ impl DeleteArgs {
     }
 }
 
-fn parameter(name: &str, value: &str) -> String {
-    format!("&{name}={}", percent_encoded(value))
+fn by_name(name: String) -> ops::DeleteGroups {
+    ops::DeleteGroups {
+        name: Some(name),
+        ..Default::default()
+    }
 }
 
 fn some_of(names: &[String]) -> String {

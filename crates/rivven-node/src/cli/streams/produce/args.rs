@@ -5,7 +5,7 @@ use std::{io, path::PathBuf};
 use bytes::Bytes;
 use clap::Args;
 use encoding_rs::UTF_8;
-use rivven_admin::RecordBody;
+use rivven_admin::internal::RecordBody;
 use rivven_log::NewRecord;
 use tokio::sync::mpsc;
 

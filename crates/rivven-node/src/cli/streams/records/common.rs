@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_admin::internal::endpoints;
+use rivven_admin::internal::ops;
 use rivven_backup::{Archive, ArchiveError, Backups, Progress, SavedTopic, Selection, TopicInfo};
 use rivven_cluster::{
     Client,
@@ -113,7 +113,7 @@ impl Session {
         struct Listing {
             topics: Vec<TopicInfo>,
         }
-        let listing: Listing = self.admin.call(endpoints::TOPICS.answering()).await?;
+        let listing = self.admin.send_as::<Listing>(ops::Topics::default()).await?;
         Ok(listing
             .topics
             .into_iter()

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use rivven_admin::internal::ops;
 use rivven_backup::SavedTopic;
 use rivven_cluster::{
     monitoring::unix_ms,
@@ -25,7 +26,7 @@ pub(super) struct Defaults(BTreeMap<String, String>);
 
 impl Defaults {
     pub(super) async fn read(session: &mut Session) -> Result<Self, Failure> {
-        let settings = session.admin.settings().await?.settings.into_iter();
+        let settings = session.admin.send(ops::Settings).await?.settings.into_iter();
         Ok(Self(
             settings.map(|(key, setting)| (key, setting.value)).collect(),
         ))
@@ -57,7 +58,7 @@ pub(super) async fn find(
     is_whole: bool,
 ) -> Result<Vec<Failure>, Failure> {
     let defaults = Defaults::read(session).await?;
-    let health = session.admin.health().await?;
+    let health = session.admin.send(ops::Health).await?;
     let stores = Vec::from_iter(health.nodes.iter().filter_map(|node| node.store.as_ref()));
     let mut obstacles = Vec::new();
     let mut needed = 0_u64;

@@ -8,6 +8,7 @@ use std::{
 };
 
 use clap::Args;
+use rivven_admin::internal::ops;
 use rivven_backup::{Progress, SaveOptions, Saved};
 use rivven_cluster::{
     advice::shell_quoted,
@@ -153,7 +154,7 @@ pub(crate) async fn options(
     }
     topics.retain(|name, _| names.is_empty() || names.contains(name));
     let mut options = SaveOptions::new(
-        session.admin.status().await?.cluster_id,
+        session.admin.send(ops::Status).await?.cluster_id,
         topics.into_values().collect(),
     );
     options.is_whole_cluster = names.is_empty();

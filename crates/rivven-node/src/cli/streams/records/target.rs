@@ -10,19 +10,14 @@
 use std::{collections::BTreeMap, path::Path};
 
 use clap::Args;
-use rivven_admin::{
-    ChangeTopicBody, CreateTopicBody, NewTopicBody, PartitionBody, PositionBody, internal::endpoints,
-};
+use rivven_admin::internal::{ChangeTopicBody, CreateTopicBody, Json, PartitionBody, PositionBody, ops};
 use rivven_backup::{Archive, RestoreTarget, SavedTopic, TopicInfo};
 use rivven_cluster::{NodeId, identity::date_text};
 use rivven_log::RESTORING_SETTING;
 use rivven_types::internal::ShellCommand;
 
 use super::common::Session;
-use crate::{
-    cli::{args::setting::setting, failure::Failure},
-    client::percent_encoded,
-};
+use crate::cli::{args::setting::setting, failure::Failure};
 
 /// Feature level of `rivven` that a restore needs.
 const LEVEL: u32 = 8;
@@ -79,7 +74,7 @@ pub(super) enum Action {
 /// Request that prepares a topic for the restore. It creates the topic or changes an existing one. Either way, clients
 /// cannot use the topic until the restore ends.
 enum Step {
-    Create(NewTopicBody),
+    Create(CreateTopicBody),
     Change {
         body: ChangeTopicBody,
         /// Leader to elect, by partition.
@@ -112,7 +107,7 @@ impl<'a> Planner<'a> {
                 "--as renames one topic; name that after the backup",
             ));
         }
-        let features = session.admin.features().await?.features;
+        let features = session.admin.send(ops::Features).await?.features;
         if !features
             .iter()
             .any(|feature| feature.feature == "rivven" && feature.finalized >= LEVEL)
@@ -122,11 +117,11 @@ impl<'a> Planner<'a> {
             );
             return Err(Failure::runtime("feature-not-finalized", message));
         }
-        let earlier = session.admin.refoundings().await?.refoundings;
+        let earlier = session.admin.send(ops::Refoundings).await?.refoundings;
         let mut ids = earlier
             .into_iter()
             .map(|refounding| refounding.cluster_id)
-            .chain([session.admin.status().await?.cluster_id]);
+            .chain([session.admin.send(ops::Status).await?.cluster_id]);
         Ok(Self {
             path,
             args,
@@ -155,12 +150,12 @@ impl<'a> Planner<'a> {
                 .args
                 .replication_factor
                 .unwrap_or(saved.info.replication_factor);
-            let mut body = NewTopicBody::from(CreateTopicBody {
+            let body = CreateTopicBody {
                 name: name.clone(),
                 partitions: count,
                 replication_factor: Some(replicas),
-            });
-            body.settings.clone_from(&settings);
+                settings: settings.clone(),
+            };
             return Ok(Target {
                 restore,
                 settings,
@@ -169,7 +164,14 @@ impl<'a> Planner<'a> {
                 step: Step::Create(body),
             });
         };
-        let partitions = session.admin.topic(name).await?.partitions;
+        let partitions = session
+            .admin
+            .send(ops::Topic {
+                name: name.to_owned(),
+                ..Default::default()
+            })
+            .await?
+            .partitions;
         let unfinished = existing.settings.get(RESTORING_SETTING);
         restore.partitions_with_saved_epochs = match unfinished {
             Some(value) => continued(self.path, name, value, &backup)?,
@@ -245,15 +247,29 @@ impl Target {
         let name = &self.restore.name;
         match &self.step {
             Step::Create(body) => {
-                session.admin.call_with(endpoints::CREATE_TOPIC, body).await?;
+                session
+                    .admin
+                    .send(ops::CreateTopic {
+                        body: Json::new(body),
+                    })
+                    .await?;
             }
             Step::Change { body, elections } => {
-                session.admin.change_topic(name, body).await?;
-                let topic = percent_encoded(name);
-                for (partition, node) in elections {
-                    let query =
-                        format!("topic={topic}&partition={partition}&node={node}&reason=records-restore");
-                    session.admin.call(endpoints::ELECT_UNCLEAN.query(query)).await?;
+                session
+                    .admin
+                    .send(ops::ChangeTopic {
+                        name: name.to_owned(),
+                        body: Json::new(body),
+                    })
+                    .await?;
+                for (&partition, &node) in elections {
+                    let election = ops::ElectUnclean {
+                        topic: name.clone(),
+                        partition,
+                        node,
+                        reason: "records-restore".to_owned(),
+                    };
+                    session.admin.send(election).await?;
                 }
             }
         }
@@ -266,7 +282,13 @@ impl Target {
             replication_factor: None,
             settings: [(RESTORING_SETTING.to_owned(), None)].into(),
         };
-        session.admin.change_topic(&self.restore.name, &body).await?;
+        session
+            .admin
+            .send(ops::ChangeTopic {
+                name: self.restore.name.clone(),
+                body: Json::new(&body),
+            })
+            .await?;
         Ok(())
     }
 }
@@ -401,16 +423,11 @@ async fn require_no_remains(
 
 /// Ends of the replicas of a partition that run.
 async fn positions(session: &mut Session, partition: &PartitionBody) -> Result<Vec<PositionBody>, Failure> {
-    let query = format!(
-        "topic={}&partition={}",
-        percent_encoded(&partition.topic),
-        partition.partition
-    );
-    Ok(session
-        .admin
-        .call(endpoints::POSITIONS.query(query))
-        .await?
-        .replicas)
+    let request = ops::Positions {
+        topic: partition.topic.clone(),
+        partition: partition.partition,
+    };
+    Ok(session.admin.send(request).await?.replicas)
 }
 
 /// Chooses the replica that is to lead an empty partition. The replica must be running. Fails if any replica has

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rivven_admin::{CertificateBody, CertificatesBody, IssuerKeyBody};
+use rivven_admin::internal::{CertificateBody, CertificatesBody, IssuerKeyBody};
 use rivven_transport::identity::{NodeIdentity, SanTemplate, issue_to, write_cluster};
 
 use super::*;
