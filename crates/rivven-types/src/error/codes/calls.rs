@@ -114,4 +114,8 @@ codes! {
     DUPLICATE_NODE_ID = "duplicate-node-id", Conflict, Undelivered {
         "another process uses this node id" => "give each process its own id and certificate",
     }
+    LOG_REFILLING = "log-refilling", Unavailable {
+        "the peer lacks committed entries, so it refuses its vote to a candidate that may lack them too"
+            => "nothing; it votes again once its log is refilled",
+    }
 }

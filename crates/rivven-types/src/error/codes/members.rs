@@ -68,4 +68,8 @@ codes! {
             => "stop it. To bring it back, run `member add`, and start it with an empty data directory. \
                 Keep the former directory",
     }
+    NOT_LET_IN = "not-let-in", Denied {
+        "the cluster admits only nodes that an operator has named, and this one is not named"
+            => "name it with `rivven-node member add`",
+    }
 }
