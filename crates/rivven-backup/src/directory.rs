@@ -48,29 +48,18 @@ fn list_in(layout: Layout) -> Result<impl DoubleEndedIterator<Item = Listed>, Ar
     }))
 }
 
-/// Reads all backups in `dir`, and returns an error for each damaged file. Blocks.
+/// Reads all backups in `dir`, and returns an error for each damaged file. With `authorities`, also returns one for each
+/// backup that no node or operator under them has signed. Blocks.
 ///
 /// # Errors
 /// As [`list`].
-pub fn verify(dir: &Path, progress: &Progress) -> Result<Vec<ArchiveError>, ArchiveError> {
-    verify_in(&Layout::of(dir), progress)
-}
-
-/// Like [`verify`], and returns an error for each backup that no node or operator under `authorities` has signed.
-///
-/// # Errors
-/// As [`list`].
-pub fn verify_from(
+pub fn verify(
     dir: &Path,
-    authorities: &Authorities,
+    authorities: Option<&Authorities>,
     progress: &Progress,
 ) -> Result<Vec<ArchiveError>, ArchiveError> {
     let mut layout = Layout::of(dir);
-    layout.authorities = Some(authorities.clone());
-    verify_in(&layout, progress)
-}
-
-fn verify_in(layout: &Layout, progress: &Progress) -> Result<Vec<ArchiveError>, ArchiveError> {
+    layout.authorities = authorities.cloned();
     let mut unproven = BTreeMap::new();
     let mut damage = Vec::new();
     let mut files = BTreeMap::new();
@@ -101,7 +90,7 @@ fn verify_in(layout: &Layout, progress: &Progress) -> Result<Vec<ArchiveError>, 
     damage.extend(unproven.into_values());
     damage.extend(layout.heads(layout.authorities.as_ref()).err());
     for (topic, file, backups) in files.values() {
-        if let Err(mut found) = reader::check(layout, topic, file, progress) {
+        if let Err(mut found) = reader::check(&layout, topic, file, progress) {
             if let ArchiveError::Damaged { cause, .. } = &mut found.error {
                 let users = match backups.clone().into_inner() {
                     (first, last) if first == last => format!("backup {last} uses"),

@@ -27,7 +27,7 @@ mod tests;
 
 pub use archive::{Archive, Selection};
 pub use backups::Backups;
-pub use directory::{Listed, list, verify, verify_from};
+pub use directory::{Listed, list, verify};
 pub use error::ArchiveError;
 pub use manifest::{SavedPartition, SavedTopic, TopicInfo};
 pub use omission::Omission;

@@ -192,7 +192,7 @@ fn a_manifest_that_cannot_be_read_for_a_while_keeps_its_version() {
     fs::remove_dir(&manifest).unwrap();
     fs::write(&manifest, intact).unwrap();
     assert_eq!(numbers(dir), [1, 2, 4, 5]);
-    assert!(verify(dir, &Progress::default()).unwrap().is_empty());
+    assert!(verify(dir, None, &Progress::default()).unwrap().is_empty());
 }
 
 #[test]
@@ -220,7 +220,7 @@ fn any_changed_cut_or_missing_file_is_named_and_the_next_backup_is_whole() {
             bytes
                 .map_or_else(|| fs::remove_file(file), |bytes| fs::write(file, bytes))
                 .unwrap();
-            let found = verify(dir, &Progress::default()).unwrap();
+            let found = verify(dir, None, &Progress::default()).unwrap();
             assert_matches!(&found[..], [ArchiveError::Damaged { path, .. }] if path == file);
             assert!(
                 Archive::open(dir, &Selection::default())
@@ -232,7 +232,7 @@ fn any_changed_cut_or_missing_file_is_named_and_the_next_backup_is_whole() {
     }
     fs::remove_file(batches_file).unwrap();
     assert_eq!(save(dir, 300, 1, 0..3), 3);
-    assert!(verify(dir, &Progress::default()).unwrap().is_empty());
+    assert!(verify(dir, None, &Progress::default()).unwrap().is_empty());
 }
 
 #[test]
@@ -258,7 +258,7 @@ fn a_backup_never_builds_on_a_changed_file() {
         assert_eq!(offsets(dir, &Selection::default()), [0, 1, 2, 3]);
 
         assert_eq!(save(dir, later_ms + 1, 2, 0..5), 1);
-        assert!(verify(dir, &Progress::default()).unwrap().is_empty());
+        assert!(verify(dir, None, &Progress::default()).unwrap().is_empty());
     }
 }
 

@@ -11,6 +11,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use rivven_cluster::{
     Client, Cluster, Consistency, Kv, KvTxn, TopicId, WriteError,
+    identity::Rights,
     keys::{KeyRange, KvCompare, KvOp, KvOpResult},
 };
 
@@ -43,6 +44,12 @@ impl From<&Cluster> for Groups {
 }
 
 impl Groups {
+    /// Makes the handle of a node act for a caller: the keys that it writes count against that caller's quota.
+    #[must_use]
+    pub fn on_behalf_of(&self, rights: Rights) -> Self {
+        Self(Arc::new(self.0.on_behalf_of(rights)))
+    }
+
     /// Handle to the group `name`, of 1 to 200 ASCII letters, digits and characters of `._-`. A group exists while it
     /// has members or offsets, or has [begun](Group::begin) a topic.
     pub fn group(&self, name: impl Into<String>) -> Result<Group, GroupError> {

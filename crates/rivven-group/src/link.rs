@@ -6,6 +6,7 @@ use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster::{
     Consistency, Kv, NodeId,
     calls::{Requester, Retry},
+    identity::Rights,
     transport::{CallCtx, CallError, Lifecycle, TaskGroup},
 };
 use rivven_types::internal::lock;
@@ -52,6 +53,13 @@ impl Link {
             kv: requester.kv(),
             requester,
             route: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn on_behalf_of(&self, rights: Rights) -> Self {
+        Self {
+            kv: self.kv.on_behalf_of(rights),
+            ..Self::new(self.requester.clone())
         }
     }
 

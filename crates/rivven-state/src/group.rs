@@ -13,11 +13,7 @@ mod view;
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_cluster::{
-    RaftConfig, RaftNode,
-    raft::{NodeDir, internal::Attach as _},
-    transport::CallCtx,
-};
+use rivven_cluster::{RaftConfig, RaftNode, raft::NodeDir, transport::CallCtx};
 use rivven_cluster_metadata::states::StateRecord;
 use rivven_types::internal::Backoff;
 use tokio::time::{Instant, sleep};

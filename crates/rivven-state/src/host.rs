@@ -19,7 +19,7 @@ use futures_util::{
 };
 use rivven_cluster::{
     WeakCluster,
-    raft::internal::{GroupControl as _, SnapshotRate},
+    raft::internal::SnapshotRate,
     services::{BackupPart, FindingKind, Service, ServiceBudget, ServiceNode, ServiceReport},
 };
 use rivven_cluster_runtime::{

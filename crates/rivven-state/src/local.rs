@@ -17,7 +17,7 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
-use rivven_cluster::{NodeId, disk, raft::internal::GroupControl as _, transport::CallCtx};
+use rivven_cluster::{NodeId, disk, transport::CallCtx};
 use rivven_cluster_metadata::states::StateRecord;
 use rivven_cluster_runtime::bootstrap::HostParts;
 use tokio::{sync::watch, time::Instant};

@@ -12,7 +12,7 @@ use crate::{
     Archive, ArchiveError, Progress, SaveOptions, Selection,
     directory::{layout::Kind, writer::DirectoryWriter},
     manifest::FORMAT,
-    verify_from,
+    verify,
 };
 
 const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
@@ -55,7 +55,7 @@ fn only_nodes_and_operators_of_the_authority_are_accepted() {
     let signed_by = |signer: Option<NodeIdentity>| {
         let dir = tempfile::tempdir().unwrap();
         save(dir.path(), signer.as_ref(), 100, 0..2);
-        let refusals = verify_from(dir.path(), &node.authorities(), &Progress::default()).unwrap();
+        let refusals = verify(dir.path(), Some(&node.authorities()), &Progress::default()).unwrap();
         let found = read(dir.path(), &node).map_err(|error| error.code().to_owned());
         assert_eq!(refusals.is_empty(), found.is_ok());
         found

@@ -34,10 +34,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use rivven_cluster::{
-    NodeId, RaftNode,
-    raft::{ReadError, internal::GroupControl as _},
-};
+use rivven_cluster::{NodeId, RaftNode, raft::ReadError};
 use rivven_cluster_metadata::states::StateChange;
 use rivven_types::internal::Backoff;
 use tokio::time::{Instant, sleep, timeout};

@@ -14,10 +14,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{
-    NodeId, RaftNode, disk,
-    raft::internal::{GroupControl as _, restored_path},
-};
+use rivven_cluster::{NodeId, RaftNode, disk, raft::internal::restored_path};
 use rivven_cluster_metadata::states::{StateChange, StateRecord};
 use tokio::time::{Instant, sleep};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{NodeId, RaftNode, raft::internal::GroupControl as _, topics::NodeStatus};
+use rivven_cluster::{NodeId, RaftNode, topics::NodeStatus};
 use rivven_cluster_metadata::states::StateChange;
 use rivven_types::internal::Backoff;
 use tokio::time::{sleep, timeout};

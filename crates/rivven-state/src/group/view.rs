@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster::{NodeId, RaftNode, raft::internal::GroupControl as _};
+use rivven_cluster::{NodeId, RaftNode};
 use tokio::{
     sync::{Mutex, Notify, watch},
     time::Instant,

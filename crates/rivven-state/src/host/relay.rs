@@ -6,7 +6,6 @@ use std::{sync::Arc, time::Duration};
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use rivven_cluster::{
     NodeId,
-    raft::internal::GroupControl as _,
     transport::{CallCtx, Method},
 };
 use rivven_cluster_runtime::bootstrap::HostParts;

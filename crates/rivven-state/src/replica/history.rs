@@ -4,7 +4,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use rivven_cluster::{NodeId, raft::internal::GroupControl as _, transport::CallCtx};
+use rivven_cluster::{NodeId, transport::CallCtx};
 use tokio::time::{Instant, timeout_at};
 
 use super::data::Replica;

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{
-    monitoring::{StateCondition, StateStatus},
-    raft::internal::GroupControl as _,
-};
+use rivven_cluster::monitoring::{StateCondition, StateStatus};
 use rivven_types::internal::lock;
 use tokio::time::Instant;
 
