@@ -2,6 +2,7 @@
 //! itself, and their results.
 
 use rivven_kv::Refusal;
+use rivven_transport_rpc::identity::Rights;
 use rivven_types::NodeId;
 
 use crate::{
@@ -65,8 +66,8 @@ pub trait CommandObserver: Send + Sync + 'static {
     /// Whether applied commands are of interest too, not only refused ones.
     fn observes_applied(&self) -> bool;
 
-    /// Called after each command.
-    fn observe(&self, command: ObservedCommand<'_>, result: ObservedResult<'_>);
+    /// Called after each command, with the `rights` of its sender.
+    fn observe(&self, rights: &Rights, command: ObservedCommand<'_>, result: ObservedResult<'_>);
 
     /// Called after each change without a request, on the leader alone.
     fn observe_own(&self, change: OwnChange<'_>, result: ObservedResult<'_>);

@@ -92,7 +92,6 @@ impl<S: StateMachine> RaftNode<S> {
 
     /// Returns the position of the last log entry, and whether this node may stand for election. Returns `None` if the
     /// node has no log.
-    #[must_use]
     #[doc(hidden)]
     pub fn candidacy(&self) -> BoxFuture<'_, Option<(LogPosition, bool)>> {
         candidacy(self.inner()).boxed()
@@ -100,14 +99,12 @@ impl<S: StateMachine> RaftNode<S> {
 
     /// Starts an election with this node as candidate. The other voters may grant their vote even if they have recently
     /// heard from a leader, that is, while that leader's lease still lasts.
-    #[must_use]
     #[doc(hidden)]
     pub fn stand(&self) -> BoxFuture<'_, ()> {
         stand(self.inner()).boxed()
     }
 
     /// Applies `edit` to the membership, and waits until the change is committed. This node must be the leader.
-    #[must_use]
     #[doc(hidden)]
     pub fn edit_members(&self, edit: MemberEdit) -> BoxFuture<'_, Result<(), String>> {
         edit_members(self.inner(), edit).boxed()

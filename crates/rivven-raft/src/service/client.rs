@@ -70,7 +70,7 @@ pub(super) async fn propose_many(
         let cause = SHUTTING_DOWN.to_owned();
         return Ok(vec![ProposeResponse::Stopped { cause }; proposals.len()]);
     };
-    let observer = Observer::of(node.driver.observer.get(), caller.role);
+    let observer = Observer::of(node.driver.observer.get(), &caller);
     let unchecked: Vec<_> = proposals
         .iter()
         .map(|proposal| unchecked(&node, proposal))
@@ -260,7 +260,7 @@ pub(super) async fn query(
     };
     let sender = caller.rights.sender();
     let keys = caller.rights.keys();
-    let observer = Observer::of(node.driver.observer.get(), caller.role);
+    let observer = Observer::of(node.driver.observer.get(), &caller);
     if let Some(elsewhere) = send_elsewhere(&node, &query, via) {
         return Ok(elsewhere);
     }

@@ -9,12 +9,18 @@ use rivven_raft_client::{
     system::{Reply, SessionTag, SystemCommand},
     wire::{ProposeResponse, WireProposal},
 };
-use rivven_transport_rpc::identity::Role;
+use rivven_transport_rpc::{
+    Caller,
+    identity::{Rights, Role},
+};
 use rivven_types::internal::encoding;
 
 /// Observer of the requests of one caller.
 #[derive(Clone)]
-pub(super) struct Observer(Arc<dyn CommandObserver>);
+pub(super) struct Observer {
+    observer: Arc<dyn CommandObserver>,
+    rights: Rights,
+}
 
 impl std::fmt::Debug for Observer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -52,11 +58,14 @@ impl Drop for Unanswered {
 }
 
 impl Observer {
-    /// Returns the observer for a caller with `role`, or `None` if no observer is set. Also returns `None` if the
+    /// Returns the observer for `caller`, or `None` if no observer is set. Also returns `None` if the
     /// caller is a node, because a node has already observed the commands that it forwards.
-    pub(super) fn of(observer: Option<&Arc<dyn CommandObserver>>, role: Option<Role>) -> Option<Self> {
-        let observer = observer.filter(|_| matches!(role, Some(Role::Client | Role::Operator)))?;
-        Some(Self(Arc::clone(observer)))
+    pub(super) fn of(observer: Option<&Arc<dyn CommandObserver>>, caller: &Caller) -> Option<Self> {
+        let observer = observer.filter(|_| matches!(caller.role, Some(Role::Client | Role::Operator)))?;
+        Some(Self {
+            observer: Arc::clone(observer),
+            rights: caller.rights.clone(),
+        })
     }
 
     /// Reports a proposal that was refused before it reached the log.
@@ -66,13 +75,12 @@ impl Observer {
 
     /// Reports a refused read.
     pub(super) fn refused_query(&self, query: &[u8], refusal: &Refusal) {
-        self.0
-            .observe(ObservedCommand::Query(query), ObservedResult::Refused(refusal));
+        self.observe(ObservedCommand::Query(query), ObservedResult::Refused(refusal));
     }
 
     /// Remembers proposals until they are answered. Returns `None` if the observer wants to see only refused proposals.
     pub(super) fn remember(&self, proposals: &[WireProposal]) -> Option<Unanswered> {
-        self.0.observes_applied().then(|| Unanswered {
+        self.observer.observes_applied().then(|| Unanswered {
             observer: self.clone(),
             proposals: proposals.to_vec(),
         })
@@ -109,12 +117,16 @@ impl Observer {
         }
     }
 
+    fn observe(&self, command: ObservedCommand<'_>, result: ObservedResult<'_>) {
+        self.observer.observe(&self.rights, command, result);
+    }
+
     fn report(&self, proposal: &WireProposal, result: ObservedResult<'_>) {
         match Namespace::of(proposal.namespace) {
-            Some(Namespace::Application) => self.0.observe(ObservedCommand::Command(&proposal.body), result),
+            Some(Namespace::Application) => self.observe(ObservedCommand::Command(&proposal.body), result),
             Some(Namespace::Session) => {
                 if let Some((_, command)) = SessionTag::decode(&proposal.body) {
-                    self.0.observe(ObservedCommand::Command(&command), result);
+                    self.observe(ObservedCommand::Command(&command), result);
                 }
             }
             Some(Namespace::System) => {
@@ -124,13 +136,13 @@ impl Observer {
                     }
                     Ok(SystemCommand::CloseSession { session }) => ObservedCommand::CloseSession(session),
                     Ok(SystemCommand::Finalize { feature, level, .. }) => {
-                        return self.0.observe(ObservedCommand::Finalize(&feature, level), result);
+                        return self.observe(ObservedCommand::Finalize(&feature, level), result);
                     }
                     // The observer sees only the commands of clients and operators, and they cannot submit any other
                     // system command.
                     Ok(_) | Err(_) => return,
                 };
-                self.0.observe(command, result);
+                self.observe(command, result);
             }
             Some(Namespace::Client) | None => {}
         }

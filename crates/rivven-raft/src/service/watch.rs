@@ -32,7 +32,7 @@ pub(super) async fn poll(
     caller: Caller,
     poll: WatchPoll,
 ) -> Result<WatchAnswer, Rejection> {
-    let rights = caller.rights.clone();
+    let rights = &caller.rights;
     if poll.wanted.len().max(poll.ended.len()) > WatchPoll::MAX_WATCHES {
         return Err(malformed(format!(
             "more than {} watches in one call",
@@ -45,10 +45,10 @@ pub(super) async fn poll(
     let shared = Arc::clone(&node.shared);
     let loads = Arc::clone(&node.client_loads);
     let limits = shared.numbers().client_limits;
-    if let Err(refusal) = node.admit_read(&rights, caller.deadline).await {
+    if let Err(refusal) = node.admit_read(rights, caller.deadline).await {
         return Ok(refuse_all(&poll, &refusal));
     }
-    let (session, number) = match enter(&node, &rights, &poll, limits.watches).await {
+    let (session, number) = match enter(&node, rights, &poll, limits.watches).await {
         Ok(entered) => entered,
         Err(answer) => return Ok(answer),
     };
@@ -58,7 +58,7 @@ pub(super) async fn poll(
         continues: false,
     };
     let wait = Duration::from_millis(poll.wait_ms.into()).min(WatchPoll::MAX_WAIT);
-    let Some(refused) = update(&node, &caller, &rights, &session, (number, poll)).await else {
+    let Some(refused) = update(&node, &caller, &session, (number, poll)).await else {
         return Ok(WatchAnswer::Unsupported);
     };
     let until = Instant::now()
@@ -161,13 +161,12 @@ fn refuse_all(poll: &WatchPoll, refusal: &Refusal) -> WatchAnswer {
 async fn update(
     node: &Inner,
     caller: &Caller,
-    rights: &Rights,
     session: &Session,
     (number, poll): (u64, WatchPoll),
 ) -> Option<Vec<(u64, Result<KvAnswer, Refusal>)>> {
     let most = node.shared.numbers().client_limits.watches;
-    let keys = rights.keys();
-    let observer = Observer::of(node.driver.observer.get(), caller.role);
+    let keys = caller.rights.keys();
+    let observer = Observer::of(node.driver.observer.get(), caller);
     let read = node.shared.read_erased(|machine| {
         let store = machine.queried_store()?;
         let may_read = |query: &[u8]| {
