@@ -1,7 +1,6 @@
 //! [`Client`]: access to a cluster for programs that are not members.
 
 mod call_any;
-pub(crate) mod call_leader;
 pub mod dev;
 pub mod founding;
 mod topics;
@@ -24,10 +23,10 @@ use rivven_transport::{
     identity::{IdentityError, NodeIdentity, SanTemplate},
     random_bytes,
 };
-use rivven_types::{BootEpoch, InstanceId, NodeId, PeerAddr};
+use rivven_types::{BootEpoch, InstanceId, NodeId, PeerAddr, explain};
 use tokio::runtime::Handle;
 
-use self::{call_any::call_any, dev::PortsFile, topics::Topics};
+use self::{call_any::call_any, dev::PortsFile, founding::FoundingCheck, topics::Topics};
 use crate::{Election, Kv, LeaderError, Lock, PartitionLeader, kv::Guards};
 
 pub(crate) use topics::AskLeaders;
@@ -163,10 +162,6 @@ pub enum ClientError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The certificate belongs to a member; using it here would take over that member's connections.
-    #[error(
-        "{} holds the certificate of node {node}, which a program must not use beside it; make one with \
-         `rivven-node cert issue --client NAME`", tls_dir.display()
-    )]
     NotAClient {
         /// Directory of the certificate.
         tls_dir: PathBuf,
@@ -174,7 +169,6 @@ pub enum ClientError {
         node: NodeId,
     },
     /// The cryptography provider is unknown, or the program was built without it.
-    #[error("cannot use `tls_provider`: {0}")]
     Provider(#[from] ProviderError),
     /// The operating system provided no randomness.
     #[error(transparent)]
@@ -187,27 +181,18 @@ pub enum ClientError {
     Connect(#[from] ConnectError),
 }
 
-impl ClientError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &'static str {
-        match self {
-            Self::Identity(error) => error.code(),
-            Self::NotAClient { .. } => "not-a-client",
-            Self::Provider(error) => error.code(),
-            Self::Entropy(error) => error.code(),
-            Self::Transport(error) => error.code(),
-            Self::Connect(error) => error.code(),
-        }
-    }
-
-    /// Whether the cause is a wrong configuration rather than the machine or the cluster: exit code 2 of `rivven-node`.
-    #[must_use]
-    pub const fn is_config(&self) -> bool {
-        matches!(
-            self,
-            Self::Identity(_) | Self::NotAClient { .. } | Self::Provider(_)
-        )
+explain! {
+    impl ClientError -> &'static str {
+        Self::Identity(error) => from(error),
+        Self::NotAClient { tls_dir, node } => NOT_A_CLIENT(
+                "{} holds the certificate of node {node}, which a program must not use beside it",
+                tls_dir.display(),
+            )
+            remedy("make one with `rivven-node cert issue --client NAME`"),
+        Self::Provider(error) => from(error, "cannot use `tls_provider`: "),
+        Self::Entropy(error) => from(error),
+        Self::Transport(error) => from(error),
+        Self::Connect(error) => from(error),
     }
 }
 
@@ -238,8 +223,9 @@ impl ClientError {
 /// ```
 #[derive(Clone)]
 pub struct Client {
-    raft: rivven_raft_client::Client<ClusterState>,
-    topics: Arc<Topics>,
+    pub(crate) raft: rivven_raft_client::Client<ClusterState>,
+    pub(crate) topics: Arc<Topics>,
+    pub(crate) founding: FoundingCheck,
     endpoint: Arc<Endpoint>,
     guards: Guards,
     carrier: Carrier,
@@ -297,13 +283,14 @@ impl Client {
         nodes: &[PeerAddr],
         timeout: Duration,
     ) -> Result<Self, ClientError> {
-        founding::keep(&transport);
+        let founding = FoundingCheck::install(&transport);
         let endpoint = Arc::new(Endpoint(transport.clone()));
         let raft = rivven_raft_client::Client::connect(transport, nodes, timeout).await?;
         let topics = Arc::new(Topics::start(raft.clone()));
         Ok(Self {
             raft,
             topics,
+            founding,
             endpoint,
             guards: Guards::default(),
             carrier: Carrier::default(),
@@ -357,14 +344,11 @@ impl Client {
     /// one. Follows the topic like [`Self::leader_of`].
     ///
     /// # Errors
-    /// The topic does not exist, or no node answered that tells its id.
+    /// The topic does not exist, or no node answered.
     pub async fn topic_id(&self, topic: &str) -> Result<TopicId, LeaderError> {
         let leaders = self.watch_assignments(topic).await?.current();
-        if let Err(unknown @ LeaderError::UnknownTopic { .. }) = leaders.leader(0) {
-            return Err(unknown);
-        }
-        leaders.id().ok_or_else(|| LeaderError::NoAnswer {
-            cause: "the asked node runs an earlier release, which does not tell the ids of topics; upgrade the nodes".into(),
+        leaders.id().ok_or_else(|| LeaderError::UnknownTopic {
+            topic: topic.to_owned(),
         })
     }
 

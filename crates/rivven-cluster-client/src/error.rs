@@ -4,52 +4,42 @@ use rivven_kv::{KvReadError, Refusal};
 use rivven_partition::PartitionError;
 use rivven_raft_client::{ProposeError, limits::ProposalLimits};
 use rivven_transport::Outcome;
+use rivven_types::{Explain as _, explain};
 
 /// Failure of a write. [`WriteError::outcome`] tells whether it may have taken effect.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WriteError {
     /// The cluster is not founded yet, or this node is stopping. Not done; wait or ask another node.
-    #[error("this node cannot accept writes: {cause}")]
     NotReady {
         /// Condition that the node waits for.
         cause: String,
     },
     /// The key, the value or the command exceeds a limit. Not done; correct it.
-    #[error("the write was refused: {0}")]
     Refused(Refusal),
     /// The topic or partition does not permit the command: it already exists, or does not exist. Not done; correct it.
     #[error(transparent)]
     Partition(PartitionError),
     /// Too many writes are in flight. Not done; back off and repeat.
-    #[error(
-        "too many writes are in flight (the fixed limit is {} or {} MiB), or more large ones than the links and disks carry in time; back off and repeat",
-        ProposalLimits::MAX_COUNT,
-        ProposalLimits::MAX_BYTES >> 20
-    )]
     Overloaded,
     /// No Raft leader was reached in time, or this node has stopped. Not done; repeat on another node.
-    #[error("no leader accepted the write: {cause}")]
     NoLeader {
         /// Cause of the last failed attempt.
         cause: String,
     },
     /// The disk of this node is full. Not done; write through another node, or wait until there is space: this node
     /// then accepts writes again.
-    #[error("this node cannot accept writes: {cause}")]
     DiskFull {
         /// Cause.
         cause: String,
     },
     /// The session has expired, or has already used a higher sequence number. This attempt did nothing; an earlier one
     /// with the same number may have taken effect. Read, and open a new session.
-    #[error("{cause}")]
     SessionLost {
         /// Session and the reason for its end.
         cause: String,
     },
     /// The write may or may not take effect. Read before repeating a write that is not idempotent.
-    #[error("the outcome of the write is unknown: {cause}; read before repeating it")]
     Unknown {
         /// Cause.
         cause: String,
@@ -87,20 +77,25 @@ impl WriteError {
             Self::SessionLost { .. } | Self::Unknown { .. } => Outcome::Unknown,
         }
     }
+}
 
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &str {
-        match self {
-            Self::NotReady { .. } => "not-ready",
-            Self::Refused(refusal) => &refusal.code,
-            Self::Partition(error) => error.code(),
-            Self::Overloaded => "overloaded",
-            Self::NoLeader { .. } => "no-leader",
-            Self::DiskFull { .. } => "disk-full",
-            Self::SessionLost { .. } => "session-lost",
-            Self::Unknown { .. } => "unknown-outcome",
-        }
+explain! {
+    impl WriteError -> &str, Outcome {
+        Self::NotReady { cause } => NOT_READY("this node cannot accept writes: {cause}"),
+        Self::Refused(refusal) => from(refusal, "the write was refused: "),
+        Self::Partition(error) => from(error),
+        Self::Overloaded => OVERLOADED(
+                "too many writes are in flight (the fixed limit is {} or {} MiB), or more large ones than \
+                 the links and disks carry in time",
+                ProposalLimits::MAX_COUNT,
+                ProposalLimits::MAX_BYTES >> 20,
+            )
+            remedy("back off and repeat"),
+        Self::NoLeader { cause } => NO_LEADER("no leader accepted the write: {cause}"),
+        Self::DiskFull { cause } => DISK_FULL("this node cannot accept writes: {cause}"),
+        Self::SessionLost { cause } => SESSION_LOST("{cause}"),
+        Self::Unknown { cause } => UNKNOWN_OUTCOME("the outcome of the write is unknown: {cause}")
+            remedy("read before repeating it"),
     }
 }
 
@@ -117,7 +112,7 @@ impl From<ProposeError> for WriteError {
             ProposeError::SessionLost { .. } => Self::SessionLost {
                 cause: error.to_string(),
             },
-            ProposeError::TooLarge { .. } => Self::Refused(Refusal::new(error.code(), error.to_string())),
+            ProposeError::TooLarge { .. } => Self::Refused(error.explain().into()),
             // Errors that rivven-raft adds later count as unknown outcomes, unless they say otherwise.
             error if error.outcome() == Outcome::NotDone => Self::NoLeader {
                 cause: error.to_string(),
@@ -134,7 +129,6 @@ impl From<ProposeError> for WriteError {
 #[non_exhaustive]
 pub enum ReadError {
     /// The cluster is not founded yet, or this node is stopping. Wait or ask another node.
-    #[error("this node cannot serve reads: {cause}")]
     NotReady {
         /// Condition that the node waits for.
         cause: String,
@@ -154,15 +148,13 @@ impl ReadError {
             cause: DROPPED.into(),
         }
     }
+}
 
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::NotReady { .. } => "not-ready",
-            Self::Raft(error) => error.code(),
-            Self::Revision(error) => error.code(),
-        }
+explain! {
+    impl ReadError -> &'static str {
+        Self::NotReady { cause } => NOT_READY("this node cannot serve reads: {cause}"),
+        Self::Raft(error) => from(error),
+        Self::Revision(error) => from(error),
     }
 }
 

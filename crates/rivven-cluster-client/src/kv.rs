@@ -30,8 +30,8 @@ use rivven_cluster_metadata::{
     transactions,
 };
 use rivven_kv::{KeyRange, KvCommand, KvEntry, KvLease, KvOpResult, KvResponse, KvTxn, LeaseId, Lifetime};
-use rivven_raft_client::{Client, ProposalId, ProposeOptions};
-use rivven_raft_client::{Consistency, Read, SessionId, WatchFrom};
+use rivven_raft_client::{Client, Consistency, ProposalId, ProposeOptions, Read, SessionId, WatchFrom};
+use rivven_transport::identity::Rights;
 
 use self::backend::{Backend, ReadOptions, local::Local, remote::Remote};
 use crate::{ReadError, WriteError};
@@ -92,7 +92,7 @@ pub use self::{
 /// errors.
 #[derive(Clone, Debug)]
 pub struct Kv {
-    backend: Arc<dyn Backend>,
+    backend: Arc<Backend>,
     timeout: Duration,
     id: Option<ProposalId>,
     guards: Guards,
@@ -140,7 +140,8 @@ pub struct KvCommitted {
 impl Guards {
     /// Keys of the local `node`, whose locks and elections these guards release.
     pub fn kv(&self, node: Weak<dyn KvNode>, timeout: Duration) -> Kv {
-        Kv::by(Arc::new(Local(node)), self, timeout)
+        let rights = Rights::MEMBER;
+        Kv::by(Backend::Node(Local { node, rights }), self, timeout)
     }
 }
 
@@ -155,14 +156,14 @@ impl Kv {
             client,
             is_exactly_once,
         };
-        Self::by(Arc::new(remote), guards, timeout)
+        Self::by(Backend::Client(Box::new(remote)), guards, timeout)
     }
 
-    fn by(backend: Arc<dyn Backend>, guards: &Guards, timeout: Duration) -> Self {
+    fn by(backend: Backend, guards: &Guards, timeout: Duration) -> Self {
         let id = None;
         let guards = guards.clone();
         Self {
-            backend,
+            backend: Arc::new(backend),
             timeout,
             id,
             guards,
@@ -174,6 +175,20 @@ impl Kv {
     pub const fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
+    }
+
+    /// Handle that acts for a caller of this node, with the `rights` of its `Caller`. Requests then count against that
+    /// caller's quotas, and leases and sessions belong to it. Check its grants on keys first.
+    ///
+    /// The handle of a client always has the rights of the client's certificate.
+    #[must_use]
+    pub fn on_behalf_of(&self, rights: Rights) -> Self {
+        let mut kv = self.clone();
+        if let Backend::Node(local) = &*self.backend {
+            let node = Weak::clone(&local.node);
+            kv.backend = Arc::new(Backend::Node(Local { node, rights }));
+        }
+        kv
     }
 
     /// Makes the next write idempotent: it is applied once, however often it is sent with this id.

@@ -9,11 +9,11 @@ pub mod client;
 mod error;
 pub mod kv;
 mod leader;
-mod owner;
+pub mod owner;
 pub mod requester;
 mod retry;
 
-pub use client::{Client, ClientConfig, ClientError, LeaderWatch, TopicLeaders};
+pub use client::{Client, ClientConfig, ClientError, LeaderWatch, TopicLeaders, founding::Foundings};
 pub use error::{ReadError, WriteError};
 pub use kv::{
     Election, ElectionGuard, ElectionLeader, ElectionWatch, Kv, KvCommitted, KvListing, KvWatch, KvWritten,

@@ -1,23 +1,26 @@
 //! [`OwnerMethod`], and calls to the owner of a key.
+//!
+//! A shard that moves takes no new calls, and waits for its running ones. If these call another shard that moves, both
+//! would wait for each other. So such a call names its shard in a [`NestedCall`], and the other shard admits it.
 
 use bytes::Bytes;
 use rivven_partition::TopicId;
-use rivven_transport::{CallCtx, CallError, Method, Rejection, Router, methods};
+use rivven_transport::{CallCtx, CallError, Method, Rejection, methods};
 use rivven_transport_rpc::internal::failures;
-use rivven_types::internal::encoding;
+use rivven_types::{Explanation, codes, internal::encoding};
 use tokio::time::sleep;
 
 use crate::{
-    Client, Lapsed, LeaderError, Requester, Retry,
-    client::call_leader::{REPLACED_GRACE, not_called},
-    requester::NodeRequester,
+    Client, LeaderError, Requester, Retry,
+    requester::call_leader::{REPLACED_GRACE, Unanswered},
 };
 
 /// Set and number of a shard.
-type ShardId = (TopicId, u32);
+pub type ShardId = (TopicId, u32);
 
 tokio::task_local! {
-    /// Shard whose handler is running.
+    /// Shard whose handler is running. It only names the origin of a call: the called node decides from the partition map
+    /// what that call may do.
     static HANDLER: ShardId;
 }
 
@@ -26,29 +29,13 @@ const MAX_NESTED_BYTES: usize = (8 << 20) - 1_024;
 
 methods! {
     /// Call that the handler of a shard makes to an owner: that shard, and the id, the name and the request of the method.
-    NestedCall = 0x020e, "cluster.nested-call", Client, MAX_NESTED_BYTES => MAX_NESTED_BYTES,
+    pub NestedCall = 0x020e, "cluster.nested-call", Client, MAX_NESTED_BYTES => MAX_NESTED_BYTES,
         (ShardId, u16, String, Bytes) => Bytes;
 }
 
-/// Calls between the handlers of shards. A shard that moves takes no new calls, and waits for its running ones. If these call
-/// another shard that moves, both would wait for each other. So such a call names its shard, and the other one admits it.
-impl NodeRequester {
-    /// Runs `handler` of `shard`, so that its calls of owners name that shard.
-    pub fn in_shard<F: Future>(shard: ShardId, handler: F) -> impl Future<Output = F::Output> {
-        HANDLER.scope(shard, handler)
-    }
-
-    /// Answers such calls. `handler` gets the calling shard, the id and the name of the method, and the encoded request.
-    pub fn serve_nested_calls<F>(
-        router: &Router,
-        handler: impl Fn(ShardId, (u16, String), Bytes, CallCtx) -> F + Send + Sync + 'static,
-    ) where
-        F: Future<Output = Result<Bytes, Rejection>> + Send + 'static,
-    {
-        router.register::<NestedCall, _, _>(move |caller, (shard, id, name, request)| {
-            handler(shard, (id, name), request, CallCtx::until(caller.deadline))
-        });
-    }
+/// Runs `handler` of `shard`, so that its calls of owners name that shard.
+pub fn in_shard<F: Future>(shard: ShardId, handler: F) -> impl Future<Output = F::Output> {
+    HANDLER.scope(shard, handler)
 }
 
 /// Method that the owner of a key serves, in a set of shards.
@@ -87,21 +74,25 @@ impl Requester {
     ) -> Result<M::Response, CallError> {
         let mut retry = Retry::until(ctx.deadline);
         loop {
-            let error = match self.shard_count(set, ctx).await {
+            let answer = match self.shard_count(set, ctx).await {
                 Ok(count) => {
                     let shard = rivven_hashring::key_partition(M::key(request).as_ref(), count);
-                    match self.call_shard::<M>(set, shard, request, ctx).await {
-                        // The set was deleted, and may return with another count.
-                        Err(error) if error.code() == "unknown-topic" => error,
-                        answer => return answer.map_err(|error| explained(error, set)),
-                    }
+                    self.call_shard::<M>(set, shard, request, ctx).await
                 }
-                Err(error @ LeaderError::UnknownTopic { .. }) => not_called(error),
-                Err(error) => return Err(not_called(error)),
+                Err(error) => Err(Unanswered::NoLeader(error)),
+            };
+            let error = match answer {
+                Ok(response) => return Ok(response),
+                // The set may be created in time, or return with another count.
+                Err(Unanswered::NoLeader(error @ LeaderError::UnknownTopic { .. })) => error,
+                Err(Unanswered::NoLeader(error @ LeaderError::Leaderless { .. })) => {
+                    return Err(not_served(&error, set));
+                }
+                Err(error) => return Err(error.into()),
             };
             match retry.next_pause().filter(|_| self.is_running()) {
                 Some(pause) => sleep(pause).await,
-                None => return Err(explained(error, set)),
+                None => return Err(not_served(&error, set)),
             }
         }
     }
@@ -112,7 +103,7 @@ impl Requester {
         shard: u32,
         request: &M::Request,
         ctx: CallCtx,
-    ) -> Result<M::Response, CallError> {
+    ) -> Result<M::Response, Unanswered> {
         let from = HANDLER
             .try_with(|from| *from)
             .ok()
@@ -124,36 +115,27 @@ impl Requester {
                 .await;
         };
         let nested = (from, M::ID, M::NAME.to_owned(), body.into());
-        let call = Box::pin(self.call_leader::<NestedCall>(set, shard, &nested, ctx));
-        let answer = call.await.map_err(failures::for_program)?;
-        let malformed = |error| {
-            CallError::Rejected(Rejection::new(
-                "malformed-response",
-                format!("{}: {error}", M::NAME),
-            ))
-        };
-        rivven_transport::decode::prefix(&answer).map_err(malformed)
+        let call = self.call_leader_at_most_once::<NestedCall>(set, shard, &nested, ctx, REPLACED_GRACE);
+        let answer = Box::pin(call).await.map_err(|error| match error {
+            Unanswered::Call(error) => Unanswered::Call(failures::for_program(error)),
+            no_leader @ Unanswered::NoLeader(_) => no_leader,
+        })?;
+        rivven_transport::decode::prefix(&answer).map_err(|error| {
+            let malformed = Rejection::new(codes::MALFORMED_RESPONSE, format!("{}: {error}", M::NAME));
+            Unanswered::Call(CallError::Rejected(malformed))
+        })
     }
 }
 
-/// Replaces the advice about partitions in `error` with advice about shards.
-fn explained(mut error: CallError, set: &str) -> CallError {
-    if let CallError::Rejected(Rejection { code, message, .. }) = &mut error {
-        if code == "unknown-topic" || code == "leaderless" {
-            *message = format!(
-                "no node serves a set of shards named {set}; check the name, and that the nodes call `shards`"
-            );
-        } else if code == Lapsed::NotOpen.code() {
-            *message =
-                format!("the owner in {set} has not gained its shard in time; see `rivven-node status`");
-        } else if code == Lapsed::Superseded.code() {
-            *message = format!(
-                "no owner in {set} has taken the call in time; check that {set} is the set that serves this method, and see \
-                 `rivven-node status`"
-            );
-        }
-    }
-    error
+/// Error of a call that has found no owner in `set`, for the reason `error`.
+fn not_served(error: &LeaderError, set: &str) -> CallError {
+    let cause = format!("no node serves a set of shards named {set}");
+    let error = Explanation::from_message(error.code(), &cause);
+    CallError::Rejected(
+        error
+            .with_remedy("check the name, and that the nodes call `shards`")
+            .into(),
+    )
 }
 
 impl Client {

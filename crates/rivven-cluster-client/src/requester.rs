@@ -1,5 +1,6 @@
 //! [`Requester`]: sends the calls of a protocol, through the same API on a node and in a client.
 
+pub(crate) mod call_leader;
 mod lost_nodes;
 mod node;
 
@@ -9,12 +10,17 @@ use futures_util::FutureExt as _;
 use rivven_partition::TopicId;
 use rivven_raft_client::Consistency;
 use rivven_transport::{CallCtx, CallError, Lifecycle, Method, TaskGroup, Transport};
-use rivven_transport_rpc::internal::TransportParts as _;
-use rivven_types::NodeId;
+use rivven_types::{Explanation, NodeId, codes};
 use tokio::time::{Instant, sleep};
 
 use self::lost_nodes::LostNodes;
-use crate::{Client, Kv, LeaderError, PartitionLeader, Retry, client::call_leader::REPLACED_GRACE};
+use crate::{
+    Client, Kv, LeaderError, PartitionLeader, Retry,
+    client::{
+        AskLeaders,
+        founding::{AskFounding, Foundings},
+    },
+};
 
 pub use self::node::{NodeRequester, leader_in};
 
@@ -137,57 +143,6 @@ impl Requester {
         }
     }
 
-    /// Calls method `M` of the node that leads a partition, by the rules of [`Client::call_leader`].
-    ///
-    /// # Errors
-    /// As [`Client::call_leader`].
-    pub async fn call_leader<M: Method>(
-        &self,
-        topic: &str,
-        partition: u32,
-        request: &M::Request,
-        ctx: CallCtx,
-    ) -> Result<M::Response, CallError> {
-        self.call_leader_with_grace::<M>(topic, partition, request, ctx, REPLACED_GRACE)
-            .await
-    }
-
-    /// Like [`Self::call_leader`], but with a chosen grace period. If the leader is replaced during the call, the call
-    /// waits at most `grace` for the old leader's answer. See [`Client::call_leader_with_grace`].
-    ///
-    /// # Errors
-    /// As [`Client::call_leader`].
-    pub async fn call_leader_with_grace<M: Method>(
-        &self,
-        topic: &str,
-        partition: u32,
-        request: &M::Request,
-        ctx: CallCtx,
-        grace: Duration,
-    ) -> Result<M::Response, CallError> {
-        let attempt = || self.call_leader_at_most_once::<M>(topic, partition, request, ctx, grace);
-        self.repeat_if_idempotent::<M, _>(ctx, attempt).await
-    }
-
-    /// Calls the leader, and repeats only attempts that certainly had no effect.
-    pub(crate) async fn call_leader_at_most_once<M: Method>(
-        &self,
-        topic: &str,
-        partition: u32,
-        request: &M::Request,
-        ctx: CallCtx,
-        grace: Duration,
-    ) -> Result<M::Response, CallError> {
-        match &*self.0 {
-            Side::Node(node) => node.call_leader::<M>(topic, partition, request, ctx, grace).await,
-            Side::Client(client) => {
-                client
-                    .call_leader_at_most_once::<M>(topic, partition, request, ctx, grace)
-                    .await
-            }
-        }
-    }
-
     /// Runs `attempt`, which executes a request of `M` at most once. Repeats it after unknown outcomes if `M` allows that.
     pub(crate) async fn repeat_if_idempotent<M: Method, F>(
         &self,
@@ -306,13 +261,57 @@ impl Requester {
         Ok(count.unwrap_or(0))
     }
 
+    /// Founding of the cluster, and those that it descends from. A node answers for itself, and a client asks any node.
+    ///
+    /// # Errors
+    /// By the deadline, this node belongs to no cluster, or no node that serves has answered the client.
+    pub async fn foundings(&self, ctx: CallCtx) -> Result<Foundings, CallError> {
+        let mut retry = Retry::until(ctx.deadline);
+        loop {
+            if let Some(foundings) = self.ask_foundings(ctx).await? {
+                return Ok(foundings);
+            }
+            let Some(pause) = retry.next_pause() else {
+                let error = Explanation::new(codes::NOT_READY, "the node belongs to no running cluster yet");
+                return Err(CallError::Rejected(error.into()));
+            };
+            sleep(pause).await;
+        }
+    }
+
+    async fn ask_foundings(&self, ctx: CallCtx) -> Result<Option<Foundings>, CallError> {
+        let answer = self.call_any::<AskFounding>(&(), ctx).await?;
+        // A node that does not serve may have missed a recovery.
+        let Some(answer) = answer.filter(|answer| answer.serves || self.node_id().is_some()) else {
+            return Ok(None);
+        };
+        let directory = match &*self.0 {
+            Side::Node(node) => Some(node.running_transport()?.local().instance),
+            Side::Client(client) => {
+                // The client notes the founding and the directory of a node before any other call of it.
+                client.call_any::<AskLeaders>(&(String::new(), None), ctx).await?;
+                client.founding.directory_in(answer.id)
+            }
+        };
+        Ok(directory.map(|directory| Foundings {
+            id: answer.id,
+            predecessors: answer.predecessors,
+            directory,
+        }))
+    }
+
     /// Number of shards in `set`, as far as this process knows.
     pub(crate) async fn shard_count(&self, set: &str, ctx: CallCtx) -> Result<u32, LeaderError> {
         let count = match &*self.0 {
             Side::Node(node) => node
                 .published
                 .read(|state| Some(state.map().topic(set)?.partition_count())),
-            Side::Client(client) => client.count_partitions(set, ctx.deadline).await?,
+            Side::Client(client) => {
+                let leaders = client.topics.watch_until(set, ctx.deadline).await?.current();
+                u32::try_from(leaders.partition_count())
+                    .ok()
+                    .filter(|count| *count > 0)
+            }
         };
         count.ok_or_else(|| LeaderError::UnknownTopic {
             topic: set.to_owned(),
@@ -344,25 +343,5 @@ impl Requester {
             Side::Node(node) => (node.transport)(),
             Side::Client(client) => Some(client.transport().clone()),
         }
-    }
-}
-
-impl Client {
-    /// Like [`Self::call_leader`], but waits only `grace` for the answer of a leader that has been replaced. A short
-    /// one suits a request that you can repeat after an unknown outcome.
-    ///
-    /// # Errors
-    /// As [`Self::call_leader`].
-    pub async fn call_leader_with_grace<M: Method>(
-        &self,
-        topic: &str,
-        partition: u32,
-        request: &M::Request,
-        ctx: CallCtx,
-        grace: Duration,
-    ) -> Result<M::Response, CallError> {
-        Requester::from(self)
-            .call_leader_with_grace::<M>(topic, partition, request, ctx, grace)
-            .await
     }
 }

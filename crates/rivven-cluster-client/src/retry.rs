@@ -4,30 +4,14 @@ use std::time::Duration;
 
 use rivven_transport::{CallError, Method, Outcome};
 use rivven_transport_rpc::internal::FailedAttempts;
-use rivven_types::internal::encoding;
+use rivven_types::{Code, Delivery, codes, internal::encoding};
 use tokio::time::Instant;
-
-use crate::Lapsed;
 
 /// Pause before the first retry of a call. The pause doubles with each further attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 
 /// Default of [`Retry::longest_pause`].
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);
-
-/// Codes with which a node rejects a call for lack of capacity. The node has not executed the call.
-const LOAD_CODES: [&str; 2] = ["request-quota", "overloaded"];
-
-/// Reasons for which a node rejects a call because it cannot act as the partition's leader at the moment. They are
-/// errors of `Lead::check`. A call that is rejected for one of these reasons can be retried.
-const NOT_LEADING: [Lapsed; 6] = [
-    Lapsed::NotOpen,
-    Lapsed::Unconfirmed,
-    Lapsed::Superseded,
-    Lapsed::Released,
-    Lapsed::Stopped,
-    Lapsed::Failed,
-];
 
 /// Retry policy of one call, along with the state of its retries. Pass it to
 /// [`Requester::retry`](crate::Requester::retry).
@@ -161,18 +145,13 @@ impl Retry {
 
 /// Whether an error with an unknown outcome is the handler's own, or says that the handler's answer is unusable.
 fn is_answer(error: &CallError) -> bool {
-    matches!(error, CallError::Rejected(rejection) if rejection.code != "maybe-executed")
+    matches!(error, CallError::Rejected(rejection) if rejection.code != codes::MAYBE_EXECUTED)
 }
 
 /// Whether a call had no effect, and may succeed later or at another node.
 fn is_temporary(error: &CallError) -> bool {
     match error {
-        CallError::Rejected(rejection) => {
-            let code = rejection.code.as_str();
-            is_refused_for_load(error)
-                || code == "shutting-down"
-                || NOT_LEADING.map(Lapsed::code).contains(&code)
-        }
+        CallError::Rejected(rejection) => codes::find(&rejection.code).is_some_and(is_temporary_refusal),
         CallError::NotSent { .. }
         | CallError::Unreachable { .. }
         | CallError::Overloaded { .. }
@@ -181,15 +160,26 @@ fn is_temporary(error: &CallError) -> bool {
     }
 }
 
+/// Whether `code` refuses a call before its handler, for a reason that passes.
+fn is_temporary_refusal(code: Code) -> bool {
+    match code {
+        // The leadership has ended for good, but the next attempt goes to the successor.
+        codes::LEADERSHIP_SUPERSEDED | codes::LEADERSHIP_RELEASED => true,
+        // The caller decides: it may have another method to fall back on, and it paces its appends itself.
+        codes::UNKNOWN_METHOD | codes::APPEND_QUOTA => false,
+        _ => code.delivery() == Some(Delivery::Refused) && code.class().retry() == rivven_types::Retry::Later,
+    }
+}
+
 /// Whether a failed call had no effect, and may succeed if it is retried. Like [`is_temporary`], but also considers the
 /// method `M` and the request. The method decides whether `unknown-method` is temporary. A request that exceeds the
 /// method's size limit can never be sent, so that failure is permanent.
 pub(crate) fn is_temporary_for<M: Method>(error: &CallError, request: &M::Request) -> bool {
     match error {
-        // `unknown-method` has two possible causes: the node is still starting, or it runs an earlier release that
+        // `unknown-method` has two possible causes: the node is still starting, or its program is older and
         // lacks the method. By default, assume that the node is starting, and retry. If the method sets `HAS_FALLBACK`,
-        // fail at once, so that the caller can use its code path for earlier releases.
-        CallError::Rejected(rejection) if rejection.code == "unknown-method" => !M::HAS_FALLBACK,
+        // fail at once, so that the caller can use its code path for that program.
+        CallError::Rejected(rejection) if rejection.code == codes::UNKNOWN_METHOD => !M::HAS_FALLBACK,
         CallError::NotSent { .. } => encoding::to_vec(request).is_ok_and(|body| body.len() <= M::MAX_REQUEST),
         _ => is_temporary(error),
     }
@@ -197,7 +187,10 @@ pub(crate) fn is_temporary_for<M: Method>(error: &CallError, request: &M::Reques
 
 /// Whether a node has refused a call because the node is overloaded, or because the caller has exceeded its quota.
 pub(crate) fn is_refused_for_load(error: &CallError) -> bool {
-    matches!(error, CallError::Rejected(rejection) if LOAD_CODES.contains(&rejection.code.as_str()))
+    let CallError::Rejected(rejection) = error else {
+        return false;
+    };
+    rejection.code == codes::OVERLOADED || rejection.code == codes::REQUEST_QUOTA
 }
 
 #[cfg(test)]
@@ -205,6 +198,7 @@ mod tests {
     use rivven_transport::Rejection;
 
     use super::*;
+    use crate::Lapsed;
 
     fn rejected(code: &str) -> CallError {
         CallError::Rejected(Rejection::new(code, "overloaded, try again"))
@@ -221,6 +215,9 @@ mod tests {
             (rejected("shutting-down"), [true, true]),
             (rejected(Lapsed::Superseded.code()), [true, true]),
             (CallError::NotSent { cause: cause() }, [true, true]),
+            (rejected(Lapsed::Unconfirmed.code()), [true, true]),
+            (rejected("append-quota"), [false, false]),
+            (rejected("unknown-method"), [false, false]),
             (rejected("sold-out"), [false, true]),
             (rejected("maybe-executed"), [false, true]),
             (CallError::Deadline, [false, true]),

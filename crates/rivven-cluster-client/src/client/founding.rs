@@ -14,22 +14,21 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use rivven_raft_client::error::OTHER_FOUNDING;
 use rivven_transport::{
-    CallCtx, CallError, Method as _, PeerIdentity, PeerStatus, PeerVerdict, Rejection, Router, Transport,
+    CallCtx, CallError, Method as _, PeerIdentity, PeerStatus, PeerVerdict, Router, Transport,
     admission::{Cost, Declaration},
     identity::Roles,
     methods,
 };
 use rivven_transport_rpc::internal::failures;
-use rivven_types::{InstanceId, NodeId, internal::lock};
+use rivven_types::{Explanation, InstanceId, NodeId, codes, internal::lock};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 methods! {
     /// Asks a node for its founding, which identifies the cluster that the node belongs to. The answer is `None` if the
-    /// node has no founding yet. Nodes of earlier releases do not support this call.
-    AskFounding = 0x0242, "cluster.founding", Client, 0 => 4 << 10, () => Option<FoundingAnswer>, Roles::ANY, {
+    /// node has no founding yet.
+    pub(crate) AskFounding = 0x0242, "cluster.founding", Client, 0 => 4 << 10, () => Option<FoundingAnswer>, Roles::ANY, {
         const IS_ANSWERED_EARLY: bool = true;
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
     };
@@ -58,16 +57,52 @@ impl FoundingAnswer {
     }
 }
 
+/// Founding of a cluster, with those that it descends from. From [`Requester::foundings`](crate::Requester::foundings).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Foundings {
+    /// Id of the current founding.
+    pub id: InstanceId,
+    /// Ids that recoveries have replaced, the latest first.
+    pub predecessors: Vec<InstanceId>,
+    /// Data directory of one member of the current founding. On a node, its own.
+    pub directory: InstanceId,
+}
+
+/// Knowledge of a client about the foundings of the nodes that it has called.
+#[derive(Clone, Debug)]
+pub(crate) struct FoundingCheck(Arc<Mutex<Known>>);
+
+impl FoundingCheck {
+    /// Ties this client to the first cluster that serves it. From then on, `transport` refuses calls to the nodes of any
+    /// other cluster.
+    pub(super) fn install(transport: &Transport) -> Self {
+        let known = Arc::<Mutex<Known>>::default();
+        let shared = Arc::clone(&known);
+        transport.check_callees(move |transport, node, method, deadline| {
+            (method != AskFounding::NAME).then(|| check(&shared, transport, node, deadline))?
+        });
+        Self(known)
+    }
+
+    /// Data directory of a node that has named the founding `id`.
+    pub(crate) fn directory_in(&self, id: InstanceId) -> Option<InstanceId> {
+        let known = lock(&self.0);
+        let member = known.nodes.values().find(|(_, answer)| answer.id == id);
+        member.map(|(peer, _)| peer.instance)
+    }
+}
+
 #[derive(Debug, Default)]
 struct Known {
     /// Identity of the cluster that this client is tied to. `None` until the client has reached a node that serves
     /// requests.
     own: Option<FoundingAnswer>,
     /// Cache of the nodes' answers to the question which cluster they belong to. Each entry also identifies the process
-    /// that answered. The answer is `None` for a node of an earlier release, which does not support the question.
+    /// that answered.
     ///
     /// Only nodes with a certificate can have an entry, which bounds the size of the map.
-    nodes: BTreeMap<NodeId, (PeerIdentity, Option<FoundingAnswer>)>,
+    nodes: BTreeMap<NodeId, (PeerIdentity, FoundingAnswer)>,
 }
 
 impl Known {
@@ -81,7 +116,7 @@ impl Known {
         // such a node does not serve requests yet, do not cache its answer. The client then asks the node again before
         // the next call, and can adopt the id at that point.
         if !is_next || theirs.serves {
-            self.nodes.insert(peer.node, (peer, Some(theirs.clone())));
+            self.nodes.insert(peer.node, (peer, theirs.clone()));
         }
     }
 
@@ -97,22 +132,14 @@ impl Known {
         let Some(own) = self.own.as_ref().filter(is_other) else {
             return Ok(());
         };
-        let text = format!(
-            "node {node} belongs to another cluster, with founding {}, and this client has used founding {}; give the \
-             nodes their earlier data directories back, or restart this program to use the new cluster",
+        let cause = format!(
+            "node {node} belongs to another cluster, with founding {}, and this client has used founding {}",
             theirs.id, own.id
         );
-        Err(CallError::Rejected(Rejection::new(OTHER_FOUNDING, text)))
+        let remedy = "give the nodes their earlier data directories back, or restart this program to use the new cluster";
+        let error = Explanation::new(codes::OTHER_FOUNDING, cause).with_remedy(remedy);
+        Err(CallError::Rejected(error.into()))
     }
-}
-
-/// Ties this client to the first cluster that serves it. From then on, `transport` refuses calls to the nodes of any
-/// other cluster.
-pub(super) fn keep(transport: &Transport) {
-    let known = Arc::<Mutex<Known>>::default();
-    transport.check_callees(move |transport, node, method, deadline| {
-        (method != AskFounding::NAME).then(|| check(&known, transport, node, deadline))?
-    });
 }
 
 fn check(
@@ -133,7 +160,7 @@ fn check(
             .get(&node)
             .filter(|(peer, _)| Some(peer) == connected.as_ref())
         {
-            let refusal = known.judge(node, theirs.as_ref()?).err()?;
+            let refusal = known.judge(node, theirs).err()?;
             return Some(async { Err(refusal) }.boxed());
         }
     }
@@ -152,10 +179,6 @@ fn check(
                     known.learn(peer, &theirs);
                 }
                 known.judge(node, &theirs)
-            }
-            Err(error) if error.code() == "unknown-method" => {
-                known.nodes.extend(peer.map(|peer| (node, (peer, None))));
-                Ok(())
             }
             Err(error) => Err(failures::check_failed(node, error)),
         }

@@ -55,7 +55,7 @@ impl LeaderWatch {
     }
 
     /// Completes when the leader of `partition` is no longer `known`.
-    pub(super) async fn until_other(&self, partition: u32, known: &Result<PartitionLeader, LeaderError>) {
+    pub(crate) async fn until_other(&self, partition: u32, known: &Result<PartitionLeader, LeaderError>) {
         let mut leaders = self.0.clone();
         // Without the sender the client is shut down, and the caller finds that out.
         let _ = leaders.wait_for(|now| now.leader(partition) != *known).await;
@@ -64,7 +64,7 @@ impl LeaderWatch {
 
 /// Topics that a client follows. Dropping it ends their watches.
 #[derive(Debug)]
-pub(super) struct Topics {
+pub(crate) struct Topics {
     tasks: TaskGroup,
     follower: Arc<Follower>,
     is_stopped: AtomicBool,
@@ -101,7 +101,7 @@ impl Topics {
     }
 
     /// Fails after [`Self::stop`].
-    pub(super) fn check_running(&self) -> Result<(), LeaderError> {
+    pub(crate) fn check_running(&self) -> Result<(), LeaderError> {
         if self.is_stopped.load(Ordering::Relaxed) {
             let cause = "the client is shut down".into();
             return Err(LeaderError::NoAnswer { cause });
@@ -118,7 +118,7 @@ impl Topics {
     }
 
     /// Like [`Self::watch`], for the path of every call: a followed topic costs no allocation and no look at the clock.
-    pub(super) async fn watch_until(
+    pub(crate) async fn watch_until(
         &self,
         topic: &str,
         deadline: Instant,
@@ -137,9 +137,9 @@ impl Topics {
     }
 
     /// Watch of a topic, with the answer that a node gives now.
-    pub(super) async fn ask(&self, topic: &str, within: Duration) -> Result<LeaderWatch, LeaderError> {
+    pub(crate) async fn ask(&self, topic: &str, within: Duration) -> Result<LeaderWatch, LeaderError> {
         self.check_running()?;
-        let answer = self.follower.ask(topic, None, within).await;
+        let answer = self.follower.ask(topic, within).await;
         let answer = answer.map_err(|error| LeaderError::NoAnswer {
             cause: error.to_string(),
         })?;
@@ -153,7 +153,7 @@ impl Topics {
     }
 
     /// Asks for changes again, instead of waiting for the answer to the last call.
-    pub(super) fn recheck(&self) {
+    pub(crate) fn recheck(&self) {
         self.follower.recheck.notify_one();
     }
 }

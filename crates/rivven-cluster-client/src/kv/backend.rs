@@ -3,7 +3,7 @@
 pub(super) mod local;
 pub(super) mod remote;
 
-use std::{fmt, time::Duration};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rivven_cluster_metadata::{machine::OpResponse, op::Op};
@@ -11,9 +11,9 @@ use rivven_kv::{
     KeyRange, KvEntry, KvLease, LeaseId,
     internal::{Predecessor, PredecessorQuery},
 };
-use rivven_raft_client::{Consistency, Read, WatchFrom};
-use rivven_raft_client::{ProposeOptions, session::Submitter};
+use rivven_raft_client::{Consistency, ProposeOptions, Read, WatchFrom, session::Submitter};
 
+use self::{local::Local, remote::Remote};
 use super::{listing::KvListing, watch::Updates};
 use crate::{ReadError, WriteError};
 
@@ -24,42 +24,97 @@ pub(super) struct ReadOptions {
     pub(super) timeout: Duration,
 }
 
-pub(super) type Reading<'a, T> = BoxFuture<'a, Result<T, ReadError>>;
+/// Boxed, so that the future of a read is as small on a node as in a client.
+type Reading<'a, T> = BoxFuture<'a, Result<T, ReadError>>;
 
 /// Executes the operations of a [`Kv`](super::Kv), whose methods document the results.
-pub(super) trait Backend: fmt::Debug + Send + Sync {
-    fn propose(&self, op: Op, options: ProposeOptions) -> BoxFuture<'_, Result<OpResponse, WriteError>>;
+#[derive(Debug)]
+pub(super) enum Backend {
+    Node(Local),
+    Client(Box<Remote>),
+}
 
-    fn submitter(&self, timeout: Duration) -> Result<Submitter, WriteError>;
+impl Backend {
+    pub(super) fn propose(
+        &self,
+        op: Op,
+        options: ProposeOptions,
+    ) -> BoxFuture<'_, Result<OpResponse, WriteError>> {
+        match self {
+            Self::Node(node) => Box::pin(node.propose(op, options)),
+            Self::Client(client) => Box::pin(client.propose(op, options)),
+        }
+    }
+
+    pub(super) fn submitter(&self, timeout: Duration) -> Result<Submitter, WriteError> {
+        match self {
+            Self::Node(node) => node.for_write()?.submitter(timeout),
+            Self::Client(remote) => Ok(Submitter::of_client(&remote.client, timeout)),
+        }
+    }
 
     /// Records that the program holds a lease of `ttl`. Only a client needs to know.
-    fn note_lease(&self, _ttl: Duration) {}
+    pub(super) fn note_lease(&self, ttl: Duration) {
+        match self {
+            Self::Node(_) => {}
+            Self::Client(remote) => remote.client.note_lease(ttl),
+        }
+    }
 
-    fn get<'a>(&'a self, key: &'a str, options: ReadOptions) -> Reading<'a, Read<Option<KvEntry>>>;
+    pub(super) fn get<'a>(
+        &'a self,
+        key: &'a str,
+        options: ReadOptions,
+    ) -> Reading<'a, Read<Option<KvEntry>>> {
+        match self {
+            Self::Node(node) => Box::pin(node.get(key, options)),
+            Self::Client(client) => Box::pin(client.get(key, options)),
+        }
+    }
 
-    fn page<'a>(
+    pub(super) fn page<'a>(
         &'a self,
         range: &'a KeyRange,
         revision: Option<u64>,
         limit: usize,
         options: ReadOptions,
-    ) -> Reading<'a, KvListing>;
+    ) -> Reading<'a, KvListing> {
+        match self {
+            Self::Node(node) => Box::pin(node.page(range, revision, limit, options)),
+            Self::Client(client) => Box::pin(client.page(range, revision, limit, options)),
+        }
+    }
 
-    fn lease(&self, lease: LeaseId, options: ReadOptions) -> Reading<'_, Option<KvLease>>;
+    pub(super) fn lease(&self, lease: LeaseId, options: ReadOptions) -> Reading<'_, Option<KvLease>> {
+        match self {
+            Self::Node(node) => Box::pin(node.lease(lease, options)),
+            Self::Client(client) => Box::pin(client.lease(lease, options)),
+        }
+    }
 
     /// Among the keys in `query.range`, finds the key that was created most recently before the revision
-    /// `query.created`. Returns `None` if the node does not support this query. The caller must then list the keys
-    /// instead.
-    fn predecessor<'a>(
+    /// `query.created`. Returns `None` if the node refuses the query, as it does for a range with too many keys. The caller
+    /// must then list the keys.
+    pub(super) fn predecessor<'a>(
         &'a self,
         query: &'a PredecessorQuery,
         options: ReadOptions,
-    ) -> Reading<'a, Option<Predecessor>>;
+    ) -> Reading<'a, Option<Predecessor>> {
+        match self {
+            Self::Node(node) => Box::pin(node.predecessor(query, options)),
+            Self::Client(client) => Box::pin(client.predecessor(query, options)),
+        }
+    }
 
-    fn watch(
+    pub(super) fn watch(
         &self,
         range: KeyRange,
         from: WatchFrom,
         timeout: Duration,
-    ) -> Result<Box<dyn Updates>, ReadError>;
+    ) -> Result<Box<dyn Updates>, ReadError> {
+        match self {
+            Self::Node(node) => node.for_read()?.watch(range, from),
+            Self::Client(client) => Ok(Box::new(client.within(timeout).watch_kv(range, from))),
+        }
+    }
 }

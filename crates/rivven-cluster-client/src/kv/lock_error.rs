@@ -1,6 +1,7 @@
 //! Errors of locks and elections.
 
 use rivven_transport::EntropyError;
+use rivven_types::explain;
 
 use crate::{ReadError, WriteError};
 
@@ -12,10 +13,6 @@ pub const MAX_LOCK_NAME_BYTES: usize = 200;
 #[non_exhaustive]
 pub enum LockError {
     /// The name is empty, too long, or contains another character. Correct it.
-    #[error(
-        "the name {found}; use 1 to {MAX_LOCK_NAME_BYTES} ASCII letters, digits, dots, hyphens, underscores, \
-         colons, slashes, `@` and `+`"
-    )]
     InvalidName {
         /// Fault of the name.
         found: String,
@@ -35,30 +32,28 @@ pub enum LockError {
     Entropy(#[from] EntropyError),
 }
 
-impl LockError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &str {
-        match self {
-            Self::InvalidName { .. } => "invalid-lock-name",
-            Self::Write(error) => error.code(),
-            Self::Read(error) => error.code(),
-            Self::Lost(error) => error.code(),
-            Self::Entropy(error) => error.code(),
-        }
+explain! {
+    impl LockError -> &str {
+        Self::InvalidName { found } => INVALID_LOCK_NAME("the name {found}")
+            remedy(
+                "use 1 to {MAX_LOCK_NAME_BYTES} ASCII letters, digits, dots, hyphens, underscores, \
+                 colons, slashes, `@` and `+`",
+            ),
+        Self::Write(error) => from(error),
+        Self::Read(error) => from(error),
+        Self::Lost(lost) => from(lost),
+        Self::Entropy(error) => from(error),
     }
 }
 
 /// Another contender may hold the lock, or lead: no renewal was confirmed within the time to live, or the key was
 /// deleted. Stop the protected work, then acquire the lock again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("another contender may hold the lock: no renewal was confirmed in time; stop, then acquire it again")]
 pub struct LockLost;
 
-impl LockLost {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(self) -> &'static str {
-        "lock-lost"
+explain! {
+    impl LockLost -> &'static str {
+        Self => LOCK_LOST("another contender may hold the lock: no renewal was confirmed in time")
+            remedy("stop, then acquire it again"),
     }
 }

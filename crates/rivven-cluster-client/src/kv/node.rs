@@ -1,6 +1,6 @@
 //! [`KvNode`]: the node in this process, as [`Kv`](super::Kv) uses it.
 
-use std::{fmt, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use rivven_cluster_metadata::{
@@ -8,8 +8,8 @@ use rivven_cluster_metadata::{
     op::Op,
 };
 use rivven_kv::{KeyRange, KvStore};
-use rivven_raft_client::{Consistency, WatchFrom};
-use rivven_raft_client::{ProposeOptions, session::Submitter};
+use rivven_raft_client::{Consistency, ProposeOptions, WatchFrom, session::Submitter};
+use rivven_transport::identity::Rights;
 
 use super::watch::Updates;
 use crate::{ReadError, WriteError};
@@ -30,8 +30,8 @@ pub trait KvNode: fmt::Debug + Send + Sync {
     /// Keeps `revision` readable for further pages. Returns the kept store once the current `store` has dropped it.
     fn kept_store(&self, store: &KvStore, revision: u64) -> Option<KvStore>;
 
-    /// Whether the state knows which client has created a lease.
-    fn knows_owners(&self) -> bool;
+    /// The same node, acting for a caller with `rights`.
+    fn on_behalf_of(&self, rights: Rights) -> Arc<dyn KvNode>;
 
     /// Watches the keys in `range`.
     fn watch(&self, range: KeyRange, from: WatchFrom) -> Result<Box<dyn Updates>, ReadError>;

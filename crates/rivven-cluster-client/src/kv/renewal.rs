@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rivven_kv::{KvCommand, KvResponse, LeaseId};
+use rivven_types::codes;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Kv, contender::repeat_unknown, held::Holder};
@@ -46,7 +47,7 @@ impl Kv {
             sleep_until(next).await;
             let asked = Instant::now();
             failure = kv.renew_lease(lease).await.err();
-            next = match failure.take_if(|error| error.code() == "lease-not-found") {
+            next = match failure.take_if(|error| error.code() == codes::LEASE_NOT_FOUND) {
                 // The lease was revoked, or has expired.
                 Some(error) => {
                     holder.end();
@@ -119,8 +120,8 @@ mod tests {
             Box::pin(async { Err(ReadError::dropped()) })
         }
 
-        fn knows_owners(&self) -> bool {
-            true
+        fn on_behalf_of(&self, _: rivven_transport::identity::Rights) -> Arc<dyn KvNode> {
+            Arc::new(Self(Mutex::default()))
         }
 
         fn kept_store(&self, _: &KvStore, _: u64) -> Option<KvStore> {

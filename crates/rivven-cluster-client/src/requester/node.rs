@@ -1,19 +1,13 @@
 //! [`NodeRequester`]: makes calls on behalf of a node. It looks up leaders in the node's own copy of the partition map.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc};
 
 use rivven_cluster_metadata::published::Published;
 use rivven_partition::{PartitionMap, TopicId};
 use rivven_transport::{CallCtx, CallError, Lifecycle, Method, TaskGroup, Transport};
-use rivven_transport_rpc::{CalledPartition, internal::TransportParts as _};
 use rivven_types::NodeId;
-use tokio::time::{sleep, timeout};
 
-use crate::{
-    Kv, LeaderError, PartitionLeader, Retry,
-    client::call_leader::{called, not_called},
-    retry::is_temporary_for,
-};
+use crate::{Kv, LeaderError, PartitionLeader};
 
 /// Handles through which a [`Requester`](super::Requester) uses the node that runs in the same process. Holding these
 /// handles does not keep the node running.
@@ -47,65 +41,13 @@ impl NodeRequester {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
-        self.call_leader_of::<M>(to, None, request, ctx).await
+        self.running_transport()?.call::<M>(to, request, ctx).await
     }
 
-    async fn call_leader_of<M: Method>(
-        &self,
-        to: NodeId,
-        partition: Option<CalledPartition>,
-        request: &M::Request,
-        ctx: CallCtx,
-    ) -> Result<M::Response, CallError> {
-        let transport = (self.transport)().ok_or_else(stopped)?;
-        transport.call_leader_of::<M>(to, partition, request, ctx).await
-    }
-
-    pub(super) async fn call_leader<M: Method>(
-        &self,
-        topic: &str,
-        partition: u32,
-        request: &M::Request,
-        ctx: CallCtx,
-        grace: Duration,
-    ) -> Result<M::Response, CallError> {
-        let id = self.topic_id(topic);
-        let mut retry = Retry::until(ctx.deadline);
-        loop {
-            let leader = self.leader(topic, partition);
-            let error = match leader.clone() {
-                Ok(PartitionLeader { node, .. }) => {
-                    let replaced = async {
-                        self.until_other(topic, partition, &leader).await;
-                        sleep(grace).await;
-                        format!("node {node} was replaced as the leader of the partition")
-                    };
-                    tokio::select! {
-                        biased;
-                        answer = self.call_leader_of::<M>(node, called(id, partition), request, ctx) => match answer {
-                            Err(error) if is_temporary_for::<M>(&error, request) => error,
-                            answer => return answer,
-                        },
-                        cause = replaced => return Err(CallError::MaybeExecuted { node, cause }),
-                    }
-                }
-                Err(error @ LeaderError::Leaderless { .. }) => not_called(error),
-                Err(error) => return Err(not_called(error)),
-            };
-            let Some(pause) = retry.next_pause().filter(|_| self.is_running()) else {
-                return Err(error);
-            };
-            if timeout(pause, self.until_other(topic, partition, &leader))
-                .await
-                .is_ok()
-            {
-                retry.shorten_pause();
-            }
-            if self.topic_id(topic) != id {
-                let topic = topic.to_owned();
-                return Err(not_called(LeaderError::UnknownTopic { topic }));
-            }
-        }
+    pub(super) fn running_transport(&self) -> Result<Transport, CallError> {
+        (self.transport)().ok_or_else(|| CallError::NotSent {
+            cause: "this node has stopped".into(),
+        })
     }
 
     pub(super) fn leader(&self, topic: &str, partition: u32) -> Result<PartitionLeader, LeaderError> {
@@ -122,7 +64,12 @@ impl NodeRequester {
     }
 
     /// Waits until the leader of the partition differs from `known`.
-    async fn until_other(&self, topic: &str, partition: u32, known: &Result<PartitionLeader, LeaderError>) {
+    pub(super) async fn until_other(
+        &self,
+        topic: &str,
+        partition: u32,
+        known: &Result<PartitionLeader, LeaderError>,
+    ) {
         let mut generations = self.published.subscribe();
         // The sender is part of `published`, so `changed` cannot fail.
         while self.leader(topic, partition) == *known && generations.changed().await.is_ok() {}
@@ -148,10 +95,4 @@ pub fn leader_in(map: &PartitionMap, topic: &str, partition: u32) -> Result<Part
         },
         Some(_) => LeaderError::Leaderless { topic, partition },
     })
-}
-
-fn stopped() -> CallError {
-    CallError::NotSent {
-        cause: "this node has stopped".into(),
-    }
 }

@@ -67,13 +67,6 @@ impl Followed {
         Ok(watch)
     }
 
-    /// Takes over the answer about one topic, if it is still followed.
-    pub(super) fn update(&mut self, answer: TopicLeaders) {
-        if let Some(known) = self.topics.get_mut(answer.topic.as_str()) {
-            self.is_request_outdated |= known.replace(answer);
-        }
-    }
-
     /// Next request; `None` without topics. Postponed topics are asked for first, so that others cannot displace them.
     pub(super) fn question(&mut self, may_wait: bool) -> Option<Question> {
         self.is_request_outdated = false;
@@ -97,8 +90,6 @@ impl Followed {
             if known.id.is_none() {
                 request.names.push_str(name);
                 request.names.push(SEPARATOR);
-                // A node of an earlier release told no id, and a name that belongs to no topic ends no wait.
-                request.waits &= known.partitions.is_none();
             }
             topics.push((known.id, Arc::clone(name)));
         }
@@ -126,17 +117,6 @@ impl Followed {
         }
     }
 
-    /// Forgets topics without a watch while there are more than `most`, and returns the names of the others, ascending.
-    pub(super) fn shrink_to(&mut self, most: usize) -> Vec<Arc<str>> {
-        let mut surplus = self.topics.len().saturating_sub(most);
-        self.topics.retain(|_, topic| {
-            let is_forgotten = surplus > 0 && topic.leaders.is_closed();
-            surplus -= usize::from(is_forgotten);
-            !is_forgotten
-        });
-        self.topics.keys().cloned().collect()
-    }
-
     /// Ends all watches.
     pub(super) fn clear(&mut self) {
         self.topics.clear();
@@ -145,11 +125,6 @@ impl Followed {
     /// Watch of a followed topic.
     pub(super) fn watch(&self, name: &str) -> Option<watch::Receiver<Arc<TopicLeaders>>> {
         Some(self.topics.get(name)?.leaders.subscribe())
-    }
-
-    /// Latest generation at which a followed topic is known.
-    pub(super) fn generation(&self, name: &str) -> Option<u64> {
-        Some(self.topics.get(name)?.generation)
     }
 
     /// Whether the last request misses a topic.

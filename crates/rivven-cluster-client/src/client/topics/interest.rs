@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use rivven_partition::{PartitionMap, TopicId, TopicRef, internal::Routing as _};
+use rivven_partition::{PartitionMap, TopicId, TopicRef};
 use rivven_transport::Rejection;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, codes};
 
 use super::{
     leaders::{endpoints, leadership, nodes},
@@ -32,7 +32,7 @@ impl Interest {
         let ids: Vec<TopicId> = request.ids().take(MAX_TOPICS + 1).collect();
         if names.len() + ids.len() > MAX_TOPICS {
             let message = format!("a call follows at most {MAX_TOPICS} topics; ask for fewer");
-            return Err(Rejection::new("too-many-watched-topics", message));
+            return Err(Rejection::new(codes::TOO_MANY_WATCHED_TOPICS, message));
         }
         Ok(Self {
             since: request.oldest,

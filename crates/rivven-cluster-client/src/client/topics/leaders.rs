@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_partition::{LeaderEpoch, Partition, PartitionMap, TopicId};
 use rivven_types::{NodeId, PeerAddr};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use crate::{LeaderError, PartitionLeader};
 
@@ -23,14 +23,7 @@ pub struct TopicLeaders {
     pub(super) partitions: Option<Vec<Leadership>>,
     /// Endpoints of the leaders.
     pub(super) endpoints: Endpoints,
-    /// Earlier releases neither write nor read it.
-    #[serde(default, deserialize_with = "appended")]
     pub(super) id: Option<TopicId>,
-}
-
-/// Reads a field that the message may end before.
-fn appended<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<TopicId>, D::Error> {
-    Ok(Option::deserialize(deserializer).unwrap_or_default())
 }
 
 impl TopicLeaders {
@@ -76,7 +69,7 @@ impl TopicLeaders {
     }
 
     /// Id of the topic, which differs after the topic was deleted and created again. `None` if the topic does not
-    /// exist, or the node that answered runs an earlier release.
+    /// exist.
     #[must_use]
     pub const fn id(&self) -> Option<TopicId> {
         self.id
@@ -119,7 +112,7 @@ mod tests {
 
     /// The bytes are part of the wire format, see `docs/formats/cluster.md`.
     #[test]
-    fn the_id_follows_the_leaders_and_may_be_missing() {
+    fn the_id_follows_the_leaders() {
         let leaders = TopicLeaders {
             topic: "t".into(),
             generation: 9,
@@ -130,7 +123,5 @@ mod tests {
         let bytes = postcard::to_vec(&leaders).unwrap();
         assert_eq!(bytes, b"\x01t\x09\x01\x01\x01\x02\x03\0\x01\x07");
         assert_eq!(postcard::from_bytes::<TopicLeaders>(&bytes).unwrap(), leaders);
-        let earlier: TopicLeaders = postcard::from_bytes(&bytes[..bytes.len() - 2]).unwrap();
-        assert_eq!(earlier, TopicLeaders { id: None, ..leaders });
     }
 }

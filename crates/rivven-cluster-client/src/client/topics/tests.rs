@@ -316,22 +316,6 @@ fn an_answer_about_a_deleted_topic_leaves_its_successor_alone() {
     assert_eq!(watcher.follow(&node).1, ["t"]);
 }
 
-#[test]
-fn topics_from_a_node_of_an_earlier_release_get_their_ids_or_end() {
-    let mut node = Node::new();
-    let mut watcher = Watcher::default();
-    for name in ["a", "b"] {
-        node.create(name, 1);
-        let watch = watcher.topics.insert(TopicLeaders {
-            id: None,
-            ..node.leaders(name)
-        });
-        watcher.watches.insert(name.into(), watch.unwrap());
-    }
-    node.delete("b");
-    assert_eq!(watcher.follow(&node).1, ["a", "b"]);
-}
-
 /// Reaches the limit "topics that one `Client` follows".
 #[test]
 fn at_the_limit_a_topic_without_a_watch_makes_room() {

@@ -1,11 +1,7 @@
 //! [`Local`]: the key-value backend that uses the node of this process.
 
-use std::{
-    sync::{Arc, Weak},
-    time::Duration,
-};
+use std::sync::{Arc, Weak};
 
-use futures_util::future::BoxFuture;
 use rivven_cluster_metadata::{
     machine::{ClusterState, OpResponse},
     op::Op,
@@ -14,27 +10,38 @@ use rivven_kv::{
     KeyRange, KvEntry, KvLease, LeaseId,
     internal::{Predecessor, PredecessorQuery},
 };
-use rivven_raft_client::{ProposeOptions, session::Submitter};
-use rivven_raft_client::{Read, WatchFrom};
-use rivven_transport::identity::Principal;
+use rivven_raft_client::{ProposeOptions, Read};
+use rivven_transport::identity::Rights;
 
-use super::{Backend, ReadOptions, Reading};
+use super::ReadOptions;
 use crate::{
     ReadError, WriteError,
-    kv::{listing::KvListing, node::KvNode, watch::Updates},
+    kv::{listing::KvListing, node::KvNode},
 };
 
 /// Backend that uses the node of this process. Holding the backend does not keep the node running.
 #[derive(Debug)]
-pub(crate) struct Local(pub(crate) Weak<dyn KvNode>);
+pub(crate) struct Local {
+    pub(crate) node: Weak<dyn KvNode>,
+    /// Caller for which the node acts.
+    pub(crate) rights: Rights,
+}
 
 impl Local {
-    fn for_write(&self) -> Result<Arc<dyn KvNode>, WriteError> {
-        self.0.upgrade().ok_or_else(WriteError::dropped)
+    fn node(&self) -> Option<Arc<dyn KvNode>> {
+        let node = self.node.upgrade()?;
+        Some(match self.rights.sender() {
+            Some(_) => node.on_behalf_of(self.rights.clone()),
+            None => node,
+        })
     }
 
-    fn for_read(&self) -> Result<Arc<dyn KvNode>, ReadError> {
-        self.0.upgrade().ok_or_else(ReadError::dropped)
+    pub(super) fn for_write(&self) -> Result<Arc<dyn KvNode>, WriteError> {
+        self.node().ok_or_else(WriteError::dropped)
+    }
+
+    pub(super) fn for_read(&self) -> Result<Arc<dyn KvNode>, ReadError> {
+        self.node().ok_or_else(ReadError::dropped)
     }
 
     /// Calls `read` with the state of the node.
@@ -49,75 +56,63 @@ impl Local {
         let applied_index = node.read(options.consistency, options.timeout, &mut keep).await?;
         Ok(Read::new(value.ok_or_else(ReadError::dropped)?, applied_index))
     }
-}
 
-impl Backend for Local {
-    fn propose(&self, op: Op, options: ProposeOptions) -> BoxFuture<'_, Result<OpResponse, WriteError>> {
-        Box::pin(async move { self.for_write()?.propose(op, options).await })
+    pub(super) async fn propose(&self, op: Op, options: ProposeOptions) -> Result<OpResponse, WriteError> {
+        self.for_write()?.propose(op, options).await
     }
 
-    fn submitter(&self, timeout: Duration) -> Result<Submitter, WriteError> {
-        self.for_write()?.submitter(timeout)
+    pub(super) async fn get(
+        &self,
+        key: &str,
+        options: ReadOptions,
+    ) -> Result<Read<Option<KvEntry>>, ReadError> {
+        self.read(options, |state| state.kv.get(key).cloned()).await
     }
 
-    fn get<'a>(&'a self, key: &'a str, options: ReadOptions) -> Reading<'a, Read<Option<KvEntry>>> {
-        Box::pin(self.read(options, move |state| state.kv.get(key).cloned()))
-    }
-
-    fn page<'a>(
-        &'a self,
-        range: &'a KeyRange,
+    pub(super) async fn page(
+        &self,
+        range: &KeyRange,
         revision: Option<u64>,
         limit: usize,
         options: ReadOptions,
-    ) -> Reading<'a, KvListing> {
-        Box::pin(async move {
-            // Lock the state only to clone the map. The clone is cheap, because it shares the map's contents.
-            let clone = |state: &ClusterState| {
-                let kept = revision.and_then(|at| self.0.upgrade()?.kept_store(&state.kv, at));
-                kept.unwrap_or_else(|| state.kv.clone())
-            };
-            let kv = self.read(options, clone).await?.value;
-            let revision = revision.unwrap_or(kv.revision());
-            let mut left = kv.range_at(range, revision)?;
-            let owned = |(key, entry): (&str, &KvEntry)| (key.to_owned(), entry.clone());
-            Ok(KvListing {
-                revision,
-                entries: left.by_ref().take(limit).map(owned).collect(),
-                more: left.next().is_some(),
-            })
+    ) -> Result<KvListing, ReadError> {
+        // Lock the state only to clone the map. The clone is cheap, because it shares the map's contents.
+        let clone = |state: &ClusterState| {
+            let kept = revision.and_then(|at| self.node()?.kept_store(&state.kv, at));
+            kept.unwrap_or_else(|| state.kv.clone())
+        };
+        let kv = self.read(options, clone).await?.value;
+        let revision = revision.unwrap_or(kv.revision());
+        let mut left = kv.range_at(range, revision)?;
+        let owned = |(key, entry): (&str, &KvEntry)| (key.to_owned(), entry.clone());
+        Ok(KvListing {
+            revision,
+            entries: left.by_ref().take(limit).map(owned).collect(),
+            more: left.next().is_some(),
         })
     }
 
-    fn lease(&self, lease: LeaseId, options: ReadOptions) -> Reading<'_, Option<KvLease>> {
-        Box::pin(async move {
-            let knows_owners = self.for_read()?.knows_owners();
-            let restricted =
-                Principal::current().filter(|caller| knows_owners && caller.access.keys().is_some());
-            let read = |state: &ClusterState| {
-                let check = |caller: &Arc<Principal>| state.kv.check_lease_owner(&caller.name, lease);
-                restricted
-                    .iter()
-                    .try_for_each(check)
-                    .map(|()| state.kv.lease(lease))
-            };
-            let found = self.read(options, read).await?.value;
-            Ok(found.map_err(rivven_raft_client::ReadError::Refused)?)
-        })
-    }
-
-    fn predecessor<'a>(
-        &'a self,
-        query: &'a PredecessorQuery,
+    pub(super) async fn lease(
+        &self,
+        lease: LeaseId,
         options: ReadOptions,
-    ) -> Reading<'a, Option<Predecessor>> {
-        Box::pin(async move {
-            let answer = self.read(options, |state| query.answer(&state.kv)).await?;
-            Ok(answer.value.ok())
-        })
+    ) -> Result<Option<KvLease>, ReadError> {
+        let read = |state: &ClusterState| {
+            if self.rights.keys().is_some() {
+                state.kv.check_lease_owner(self.rights.name(), lease)?;
+            }
+            Ok(state.kv.lease(lease))
+        };
+        let found = self.read(options, read).await?.value;
+        Ok(found.map_err(rivven_raft_client::ReadError::Refused)?)
     }
 
-    fn watch(&self, range: KeyRange, from: WatchFrom, _: Duration) -> Result<Box<dyn Updates>, ReadError> {
-        self.for_read()?.watch(range, from)
+    pub(super) async fn predecessor(
+        &self,
+        query: &PredecessorQuery,
+        options: ReadOptions,
+    ) -> Result<Option<Predecessor>, ReadError> {
+        let answer = self.read(options, |state| query.answer(&state.kv)).await?;
+        Ok(answer.value.ok())
     }
 }
