@@ -10,6 +10,12 @@ use rivven_log::LogClient;
 
 use crate::error::ArchiveError;
 
+/// Default of [`Backups::with_timeout`].
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Longest timeout, which keeps deadlines from overflowing.
+const MAX_TIMEOUT: Duration = Duration::from_hours(24);
+
 /// Handle for saving and restoring the records of a cluster. Create it with `Backups::from(&client)` or
 /// `Backups::from(&cluster)`.
 #[derive(Clone, Debug)]
@@ -18,6 +24,8 @@ pub struct Backups {
     pub(crate) groups: Groups,
     pub(crate) kv: Kv,
     pub(crate) tasks: TaskGroup,
+    pub(crate) requester: Requester,
+    pub(crate) timeout: Duration,
 }
 
 impl From<&Client> for Backups {
@@ -27,6 +35,8 @@ impl From<&Client> for Backups {
             groups: client.into(),
             kv: client.kv(),
             tasks: Requester::from(client).tasks(),
+            requester: client.into(),
+            timeout: DEFAULT_TIMEOUT,
         }
     }
 }
@@ -39,6 +49,8 @@ impl From<&Cluster> for Backups {
             groups: cluster.into(),
             kv: cluster.kv(),
             tasks: cluster.tasks(),
+            requester: cluster.into(),
+            timeout: DEFAULT_TIMEOUT,
         }
     }
 }
@@ -48,6 +60,7 @@ impl Backups {
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.logs = self.logs.with_timeout(timeout);
+        self.timeout = timeout.min(MAX_TIMEOUT);
         self
     }
 

@@ -6,7 +6,7 @@
 pub(crate) mod layout;
 pub(crate) mod reader;
 mod reread;
-mod retention;
+pub(crate) mod retention;
 pub(crate) mod writer;
 
 use std::{collections::BTreeMap, path::Path};

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_cluster::{disk, identity::SignatureError, lifecycle::VolumeError};
+use rivven_cluster::{disk, identity::SignatureError, lifecycle::VolumeError, transport::CallError};
 use rivven_group::GroupError;
 use rivven_log::LogError;
 
@@ -116,6 +116,9 @@ pub enum ArchiveError {
     /// The offsets of groups cannot be read or written.
     #[error("offsets of groups: {0}")]
     Groups(#[source] Box<GroupError>),
+    /// No node has said which founding the cluster has.
+    #[error("cannot learn the founding of the cluster: {0}")]
+    Founding(#[source] Box<CallError>),
     /// The client or the node has stopped.
     #[error("the client or node has stopped; repeat the command")]
     Stopped,
@@ -140,6 +143,7 @@ impl ArchiveError {
             Self::Log { cause, .. } => cause.code(),
             Self::GroupReads { .. } => "group-not-empty",
             Self::Groups(cause) => cause.code(),
+            Self::Founding(cause) => cause.code(),
             Self::Stopped => "stopped",
         }
     }

@@ -53,6 +53,18 @@ pub struct SavedTopic {
     /// Whether the topic was carried over from a manifest whose origin was not proven.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_unproven: bool,
+    /// Founding from which the records were saved. `None` in a stream, and in a backup of a release up to 0.1.5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) founding: Option<Founding>,
+}
+
+/// Identity of the cluster that has had some records. The cluster id is none, because every founding under the same
+/// certificates has the same.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Founding {
+    pub(crate) id: String,
+    /// Data directory of a member. A cluster that is restored from this one has another founding, but knows that directory.
+    pub(crate) directory: String,
 }
 
 impl SavedTopic {
@@ -123,6 +135,10 @@ impl SavedTopic {
     pub(crate) fn ends_before(&self, later: &Self) -> bool {
         let mut pairs = self.partitions.iter().zip(&later.partitions);
         pairs.any(|(own, later)| !own.offsets.is_empty() && own.offsets.end <= later.offsets.start)
+    }
+
+    pub(crate) fn founding_id(&self) -> Option<String> {
+        self.founding.as_ref().map(|founding| founding.id.clone())
     }
 
     pub(crate) fn files(&self) -> impl Iterator<Item = &SavedFile> {

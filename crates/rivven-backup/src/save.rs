@@ -1,5 +1,6 @@
 //! Saves backups of records to a directory or to a stream.
 
+mod foundings;
 mod source;
 
 use std::{
@@ -97,16 +98,21 @@ impl Backups {
     ) -> Result<Saved, ArchiveError> {
         let note = options.note_for(dir);
         self.check_volume(dir, note.node).await?;
+        let lineage = self.lineage().await?;
         let taken_ms = unix_ms();
         let bytes_before = progress.bytes();
         let open = {
             let dir = dir.to_owned();
             let options = options.clone();
-            move || DirectoryWriter::open(&dir, taken_ms, &options)
+            let own = lineage.ids.clone();
+            move || DirectoryWriter::open(&dir, taken_ms, &options, own)
         };
         let directory = Arc::new(self.blocking(open).await?);
-        let (planned, unreadable_offsets) = self.plan(&options.readable_topics(), taken_ms).await?;
+        let readable = options.readable_topics();
+        let (planned, unreadable_offsets) = self.plan(&readable, taken_ms, Some(&lineage.founding)).await?;
         let known_s = self.last_known_s(&note, options).await;
+        let found = Vec::from_iter(planned.iter().flatten());
+        Box::pin(self.sort_out_foundings(&directory, &lineage, known_s, &found)).await?;
         if self.knows_no_backup(&note).await {
             self.keep_uncomparable(&directory, &planned).await?;
         }
@@ -188,7 +194,7 @@ impl Backups {
         known_s.filter(|_| stored.place == note.place)
     }
 
-    /// Whether the cluster remembers no run of the writer of `note`, as after a new founding.
+    /// Whether the cluster remembers no run of the writer of `note`, as after a start on old disks.
     async fn knows_no_backup(&self, note: &BackupNote) -> bool {
         // A schedule also notes the time of a backup that it has only found.
         let has_no_run = |stored: BackupNote| {
@@ -199,7 +205,7 @@ impl Backups {
     }
 
     /// Sets the previous backup aside if a partition begins after its saved records. No record then shows that both are of one
-    /// history, and another founding gives its topics the same ids.
+    /// history.
     async fn keep_uncomparable(
         &self,
         directory: &Arc<DirectoryWriter>,
@@ -259,7 +265,7 @@ impl Backups {
         progress: &Progress,
     ) -> Result<Saved, ArchiveError> {
         let taken_ms = unix_ms();
-        let (planned, unreadable_offsets) = self.plan(&options.readable_topics(), taken_ms).await?;
+        let (planned, unreadable_offsets) = self.plan(&options.readable_topics(), taken_ms, None).await?;
         let planned: Vec<PlannedTopic> = planned.into_iter().collect::<Result<_, _>>()?;
         let sources: Vec<Source> = planned.iter().flat_map(PlannedTopic::sources).collect();
         let topics: Vec<SavedTopic> = planned.into_iter().map(|topic| topic.saved).collect();

@@ -255,7 +255,12 @@ fn finding(error: &ArchiveError, keys: KeysBackup) -> Option<ServiceFinding> {
     let mut finding = ServiceFinding::of(ProblemKind::BackupFailed, message);
     match error {
         // Both backups need the same volume, and a quorum.
-        ArchiveError::Io { .. } | ArchiveError::Volume(_) | ArchiveError::Groups(_) if keys.has_failed => {
+        ArchiveError::Io { .. }
+        | ArchiveError::Volume(_)
+        | ArchiveError::Groups(_)
+        | ArchiveError::Founding(_)
+            if keys.has_failed =>
+        {
             return None;
         }
         ArchiveError::Log { cause, .. } if matches!(**cause, LogError::NotStored) => {

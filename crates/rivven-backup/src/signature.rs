@@ -1,6 +1,6 @@
 //! Signatures of backups: a manifest is signed, and has the SHA-256 of its files. A stream ends with its signature.
 //!
-//! The signature is the last field of the JSON object, which earlier releases ignore. It covers all bytes before it.
+//! The signature is the last field of the JSON object. It covers all bytes before it.
 
 use std::path::Path;
 

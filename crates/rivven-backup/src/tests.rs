@@ -23,7 +23,7 @@ use crate::{
     TopicInfo,
     directory::{layout::Kind, writer::DirectoryWriter},
     list,
-    manifest::GroupOffsets,
+    manifest::{Founding, GroupOffsets},
     restore::changed_offsets,
     verify,
 };
@@ -41,13 +41,14 @@ fn topic(taken_ms: u64) -> SavedTopic {
         partitions: Vec::new(),
         groups: GroupOffsets::new(),
         is_unproven: false,
+        founding: None,
     }
 }
 
 fn open(dir: &Path, taken_ms: u64, keep: usize) -> Arc<DirectoryWriter> {
     let mut options = SaveOptions::new("cluster".into(), Vec::new());
     options.keep = NonZeroUsize::new(keep);
-    Arc::new(DirectoryWriter::open(dir, taken_ms, &options).unwrap())
+    Arc::new(DirectoryWriter::open(dir, taken_ms, &options, [None].into()).unwrap())
 }
 
 /// Copies a partition with these offsets. Returns its topic, and the number of records that the directory lacked.
@@ -134,6 +135,26 @@ fn a_backup_adds_what_is_new_and_a_time_selects_the_first_one_after_it() {
 }
 
 #[test]
+fn the_backups_of_a_founding_stay_until_it_is_known_as_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let directory = open(dir, 100, 1);
+    let (mut earlier, _) = copy(&directory, 100, 0..2);
+    earlier.founding = Some(Founding {
+        id: "earlier".into(),
+        directory: String::new(),
+    });
+    directory.finish(vec![earlier], |_| true, Kind::Complete).unwrap();
+    drop(directory);
+    save(dir, 200, 1, 5..6);
+    save(dir, 300, 1, 6..7);
+    assert_eq!(numbers(dir), [1, 3]);
+
+    open(dir, 400, 1).adopt([Some("earlier".into())].into()).unwrap();
+    assert_eq!(numbers(dir), [3]);
+}
+
+#[test]
 fn an_interrupted_backup_is_continued_and_harms_no_earlier_one() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
@@ -199,7 +220,13 @@ fn a_manifest_that_cannot_be_read_for_a_while_keeps_its_version() {
 fn a_directory_has_one_writer_and_one_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let refusal = |cluster: &str| {
-        DirectoryWriter::open(dir.path(), 0, &SaveOptions::new(cluster.into(), Vec::new())).err()
+        DirectoryWriter::open(
+            dir.path(),
+            0,
+            &SaveOptions::new(cluster.into(), Vec::new()),
+            [None].into(),
+        )
+        .err()
     };
     save(dir.path(), 100, 0, 0..1);
     assert_matches!(refusal("other"), Some(ArchiveError::OtherCluster { .. }));

@@ -8,6 +8,7 @@
 //! - its newest `keep` backups
 //! - for each topic of the newest backup, the backups that have saved its newest `keep` versions
 //! - all backups of another history, which count towards neither of these rules
+//! - a backup of each version that is not known to be from the founding of the running cluster, or from one of its ancestors
 //!
 //! So the runs that save one topic never displace the versions of another. A topic that was deleted from the cluster is
 //! not in the newest backup, and leaves the directory with the last backup that has it.
@@ -24,6 +25,30 @@ use crate::{
     error::ArchiveError,
     manifest::{Manifest, SavedTopic},
 };
+
+/// Ids of some foundings. `None` stands for the versions that name no founding.
+pub(crate) type FoundingIds = BTreeSet<Option<String>>;
+
+/// Returns the oldest backup of each version that has records and `is_foreign`, unless a backup of another history has that
+/// version too. `names` are all backups, the oldest first, and `read` reads the manifest of one.
+pub(super) fn holders(
+    names: &[ManifestName],
+    is_foreign: impl Fn(&SavedTopic) -> bool,
+    read: impl Fn(ManifestName) -> Result<Manifest, ArchiveError>,
+) -> BTreeSet<ManifestName> {
+    let (set_aside, current): (Vec<ManifestName>, Vec<ManifestName>) =
+        names.iter().partition(|name| name.kind == Kind::OtherHistory);
+    let mut versions = BTreeMap::new();
+    for name in set_aside.into_iter().chain(current) {
+        for topic in read(name).unwrap_or_default().topics {
+            if topic.records() > 0 && is_foreign(&topic) {
+                versions.entry((topic.id, topic.taken_ms)).or_insert(name);
+            }
+        }
+    }
+    let holders = versions.into_values();
+    holders.filter(|name| name.kind != Kind::OtherHistory).collect()
+}
 
 /// Returns the backups to delete. `names` are all backups, the oldest first, and `read` reads the manifest of one.
 pub(super) fn surplus(

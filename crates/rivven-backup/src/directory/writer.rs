@@ -1,7 +1,7 @@
 //! [`DirectoryWriter`]: adds one backup to a directory, and deletes old ones. All methods block.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs::TryLockError,
     io::{self, BufWriter, Write},
     num::NonZeroUsize,
@@ -24,11 +24,11 @@ use super::{
     layout::{Heads, Kind, Layout, MODE, ManifestName},
     reader,
     reread::Reread,
-    retention,
+    retention::{self, FoundingIds},
 };
 use crate::{
     error::ArchiveError,
-    manifest::{Manifest, SavedFile, SavedPartition, SavedTopic},
+    manifest::{Founding, Manifest, SavedFile, SavedPartition, SavedTopic},
     options::SaveOptions,
     progress::Progress,
     signature::{Chain, Origin, Signed, can_sign},
@@ -80,12 +80,21 @@ struct State {
     previous: Option<(ManifestName, Manifest)>,
     /// Damage that this run has found in the files of earlier backups.
     damage: Vec<ArchiveError>,
+    /// Foundings whose backups this run may delete.
+    own: FoundingIds,
 }
 
 impl DirectoryWriter {
     /// Locks the backup directory `root`, and creates it if necessary. Fails if the parent directory is missing,
     /// because the parent may be on a disk that is not mounted.
-    pub(crate) fn open(root: &Path, taken_ms: u64, options: &SaveOptions) -> Result<Self, ArchiveError> {
+    ///
+    /// The writer deletes only the backups of the foundings `own`, and of those that it [adopts](Self::adopt).
+    pub(crate) fn open(
+        root: &Path,
+        taken_ms: u64,
+        options: &SaveOptions,
+        own: FoundingIds,
+    ) -> Result<Self, ArchiveError> {
         let cluster_id = options.cluster_id.as_str();
         let layout = Layout::of(root);
         check_place(root)?;
@@ -162,6 +171,7 @@ impl DirectoryWriter {
                 begun: BTreeSet::new(),
                 previous,
                 damage: Vec::new(),
+                own,
             }),
         };
         // Delete old backups before this backup, and not only after it. On a full disk, an operator can then free space
@@ -186,6 +196,58 @@ impl DirectoryWriter {
             .filter(|topic| matches(topic))
             .map(|topic| topic.taken_ms)
             .max()
+    }
+
+    /// Topics of the previous backup.
+    pub(crate) fn previous_topics(&self) -> Vec<SavedTopic> {
+        let state = lock(&self.state);
+        let topics = state.previous.iter().flat_map(|(_, manifest)| &manifest.topics);
+        topics.cloned().collect()
+    }
+
+    /// Foundings that are not known as own, and have records in a backup that is not set aside. Each is given by its id, and
+    /// as its newest backup names it.
+    pub(crate) fn unknown_foundings(
+        &self,
+    ) -> Result<BTreeMap<Option<String>, Option<Founding>>, ArchiveError> {
+        let own = lock(&self.state).own.clone();
+        let is_unknown = |topic: &SavedTopic| !own.contains(&topic.founding_id());
+        let mut unknown = BTreeMap::new();
+        for name in self.holders(is_unknown)? {
+            let topics = self.layout.manifest(name).unwrap_or_default().topics;
+            let topics = topics.into_iter().filter(is_unknown);
+            unknown.extend(topics.map(|topic| (topic.founding_id(), topic.founding)));
+        }
+        Ok(unknown)
+    }
+
+    /// Counts the backups of the foundings `ids` as own, and deletes those beyond the limit.
+    pub(crate) fn adopt(&self, ids: FoundingIds) -> Result<(), ArchiveError> {
+        lock(&self.state).own.extend(ids);
+        self.prune()
+    }
+
+    /// Sets the backups of the foundings `ids` aside.
+    pub(crate) fn keep_foundings(&self, ids: &FoundingIds) -> Result<(), ArchiveError> {
+        for name in self.holders(|topic| ids.contains(&topic.founding_id()))? {
+            let kept = self.set_aside(name)?;
+            if let Some((previous, _)) = &mut lock(&self.state).previous
+                && *previous == name
+            {
+                *previous = kept;
+            }
+        }
+        Ok(())
+    }
+
+    fn holders(
+        &self,
+        is_foreign: impl Fn(&SavedTopic) -> bool,
+    ) -> Result<BTreeSet<ManifestName>, ArchiveError> {
+        let names = self.layout.manifests()?;
+        Ok(retention::holders(&names, is_foreign, |name| {
+            self.layout.manifest(name)
+        }))
     }
 
     /// Returns the offsets and files that earlier backups have saved for a partition.
@@ -382,7 +444,11 @@ impl DirectoryWriter {
     fn prune(&self) -> Result<(), ArchiveError> {
         if let Some(keep) = self.keep {
             let names = self.layout.manifests()?;
-            for name in retention::surplus(&names, keep, |name| self.layout.manifest(name)) {
+            let own = lock(&self.state).own.clone();
+            let foreign = self.holders(|topic| !own.contains(&topic.founding_id()))?;
+            let mut surplus = retention::surplus(&names, keep, |name| self.layout.manifest(name));
+            surplus.retain(|name| !foreign.contains(name));
+            for name in surplus {
                 let path = self.layout.manifest_path(name);
                 disk::remove(&path).map_err(ArchiveError::io(&path))?;
             }

@@ -11,13 +11,13 @@ use crate::{
     AT_ONCE, CHUNK_BYTES,
     backups::Backups,
     error::ArchiveError,
-    manifest::{End, GroupOffsets, SavedPartition, SavedTopic, TopicInfo},
+    manifest::{End, Founding, GroupOffsets, SavedPartition, SavedTopic, TopicInfo},
 };
 
 /// Topic to save, with the end offset up to which each of its partitions will be saved.
 pub(super) struct PlannedTopic {
     pub(super) saved: SavedTopic,
-    logs: Vec<PartitionLog>,
+    pub(super) logs: Vec<PartitionLog>,
 }
 
 impl PlannedTopic {
@@ -40,6 +40,7 @@ impl Backups {
         &self,
         topics: &[TopicInfo],
         taken_ms: u64,
+        founding: Option<&Founding>,
     ) -> Result<(Vec<Result<PlannedTopic, ArchiveError>>, Vec<GroupError>), ArchiveError> {
         let mut opened = Vec::new();
         let mut ids = BTreeSet::new();
@@ -67,6 +68,7 @@ impl Backups {
                 partitions,
                 groups,
                 is_unproven: false,
+                founding: founding.cloned(),
             };
             Ok(PlannedTopic { saved, logs })
         };
@@ -173,6 +175,12 @@ impl Source {
         Ok(found
             .map_err(ArchiveError::log(&self.topic))?
             .is_none_or(|found| found == position))
+    }
+
+    /// Whether the partition is seen to have the record that ends at `position`.
+    pub(super) async fn has_record(&self, position: End) -> bool {
+        let found = end_at(&self.log, position.offset).await;
+        position.epoch != Position::EMPTY.epoch && found.is_ok_and(|found| found == Some(position))
     }
 
     pub(super) async fn read_after(&self, position: End) -> Result<Next, ArchiveError> {

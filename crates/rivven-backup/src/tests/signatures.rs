@@ -33,7 +33,7 @@ fn identity(authority: &CertificateAuthority, subject: &Subject) -> NodeIdentity
 fn save(dir: &Path, signer: Option<&NodeIdentity>, taken_ms: u64, offsets: Range<u64>) -> u64 {
     let mut options = SaveOptions::new(CLUSTER.into(), Vec::new());
     options.signer = signer.cloned();
-    let directory = Arc::new(DirectoryWriter::open(dir, taken_ms, &options).unwrap());
+    let directory = Arc::new(DirectoryWriter::open(dir, taken_ms, &options, [None].into()).unwrap());
     let (topic, new) = copy(&directory, taken_ms, offsets);
     directory.finish(vec![topic], |_| true, Kind::Complete).unwrap();
     new

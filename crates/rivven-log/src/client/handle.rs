@@ -277,8 +277,12 @@ impl PartitionLog {
         Tail::new(Arc::clone(&self.link), position)
     }
 
-    /// Whether any id in `directories` identifies a current or former data directory of a node in this cluster.
-    pub(crate) async fn knows_any(&self, directories: &[InstanceId]) -> Result<bool, LogError> {
+    /// Whether any id in `directories` identifies a current or former data directory of a node in this cluster. A restore
+    /// and a recovery keep these ids, and no other founding has any of them.
+    ///
+    /// # Errors
+    /// As [`Self::offsets`]. The caller needs the permission to append.
+    pub async fn knows_any(&self, directories: &[InstanceId]) -> Result<bool, LogError> {
         let request = (self.link.target.clone(), directories.to_vec());
         let known = self
             .link
