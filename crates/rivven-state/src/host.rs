@@ -22,10 +22,7 @@ use rivven_cluster::{
     raft::internal::SnapshotRate,
     services::{BackupPart, FindingKind, Service, ServiceBudget, ServiceNode, ServiceReport},
 };
-use rivven_cluster_runtime::{
-    bootstrap::{HostParts, Hosting as _},
-    status::Stage,
-};
+use rivven_cluster_runtime::{bootstrap::HostParts, status::Stage};
 use rivven_types::internal::lock;
 use tokio::time::timeout;
 

@@ -5,6 +5,7 @@
 )]
 #![expect(clippy::indexing_slicing, reason = "a missing field of JSON is `null`")]
 
+mod consumer;
 mod off_site;
 mod site;
 mod versions;
@@ -38,6 +39,9 @@ pub(crate) struct Args {
     seed: Option<u64>,
     #[arg(long, hide = true)]
     binary: Option<PathBuf>,
+    /// Set for the process that plays a consumer: the offset up to which it reads.
+    #[arg(long, hide = true)]
+    consume_until: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -50,6 +54,9 @@ enum Drill {
 
 /// Runs the drill, and returns whether it has passed.
 pub(crate) fn main(root: &Path, args: &Args) -> Result<bool> {
+    if let Some(end) = args.consume_until {
+        return consumer::run(end).map(|()| true);
+    }
     let tools = program::target_directory(root)?.join("off-site");
     if let Some((seed, binary)) = args.seed.zip(args.binary.as_ref()) {
         let site = Site::new(binary)?;

@@ -1,4 +1,4 @@
-//! [`Site`]: three nodes with records, a backup volume and a clock, which an operator uses through `rivven-node` alone.
+//! [`Site`]: three nodes with records, a backup volume and a clock, which an operator uses through `rivven-node`.
 
 use std::{
     collections::BTreeMap,
@@ -16,6 +16,10 @@ use tempfile::TempDir;
 use xtask_support::program::libfaketime;
 
 pub(super) const NODES: [u64; 3] = [1, 2, 3];
+
+/// Nodes that commands call, and the certificate that they use.
+pub(super) const SERVERS: &str = "127.0.0.1:10001,127.0.0.1:10002";
+pub(super) const OPERATOR: &str = "certs/operator-ann";
 
 /// Directory of the backups, which is a volume of its own.
 pub(super) const VOLUME: &str = "backups";
@@ -116,14 +120,19 @@ impl Site {
     }
 
     pub(super) fn command(&self, words: &str) -> Result<Command> {
-        let mut command = Command::new(&self.binary);
+        self.command_of(&self.binary, words)
+    }
+
+    /// Command that runs `program` in the directory of the site, and under its clock.
+    pub(super) fn command_of(&self, program: &Path, words: &str) -> Result<Command> {
+        let mut command = Command::new(program);
         command
             .args(words.split_whitespace())
             .current_dir(self.dir.path())
             .stdin(Stdio::null());
-        command.env("RIVVEN_SERVER", "127.0.0.1:10001,127.0.0.1:10002");
+        command.env("RIVVEN_SERVER", SERVERS);
         command
-            .env("RIVVEN_TLS_DIR", "certs/operator-ann")
+            .env("RIVVEN_TLS_DIR", OPERATOR)
             .env("RIVVEN_CONTEXTS", "/dev/null");
         command
             .env("LD_PRELOAD", libfaketime()?)

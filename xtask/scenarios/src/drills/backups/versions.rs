@@ -25,7 +25,11 @@ pub(super) struct Version {
 
 /// All versions that were ever seen of the keys and of each topic, the oldest first.
 #[derive(Default)]
-pub(super) struct Versions(BTreeMap<String, Vec<Version>>);
+pub(super) struct Versions {
+    seen: BTreeMap<String, Vec<Version>>,
+    /// Topics that are deleted on purpose, so that their versions leave the volume.
+    deleted: BTreeSet<String>,
+}
 
 /// Directory of the records on the volume.
 pub(super) fn records_dir(site: &Site) -> Result<String> {
@@ -71,11 +75,11 @@ impl Versions {
     pub(super) fn check(&mut self, site: &Site) -> Result<()> {
         let found = on_volume(site)?;
         for (name, versions) in &found {
-            let seen = self.0.entry(name.clone()).or_default();
+            let seen = self.seen.entry(name.clone()).or_default();
             let new = Vec::from_iter(versions.iter().filter(|version| !seen.contains(version)).cloned());
             seen.extend(new);
         }
-        for (name, seen) in &self.0 {
+        for (name, seen) in self.seen.iter().filter(|(name, _)| !self.deleted.contains(*name)) {
             for version in seen.iter().rev().take(KEEP) {
                 let is_kept = found.get(name).is_some_and(|versions| versions.contains(version));
                 ensure!(
@@ -87,11 +91,15 @@ impl Versions {
         Ok(())
     }
 
+    pub(super) fn forget(&mut self, topic: &str) {
+        self.deleted.insert(topic.to_owned());
+    }
+
     pub(super) fn of(&self, name: &str) -> &[Version] {
-        self.0.get(name).map_or(&[], Vec::as_slice)
+        self.seen.get(name).map_or(&[], Vec::as_slice)
     }
 
     pub(super) fn total(&self) -> usize {
-        self.0.values().map(Vec::len).sum()
+        self.seen.values().map(Vec::len).sum()
     }
 }

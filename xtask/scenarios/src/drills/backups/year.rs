@@ -5,6 +5,7 @@
 //! with a new founding, and the backup of the lost one must outlive it.
 
 mod files;
+mod groups;
 
 use std::{collections::BTreeMap, process::Stdio, thread, time::Duration};
 
@@ -64,6 +65,8 @@ pub(super) enum Event {
     WrongClock,
     /// Somebody edits the newest backup of records, and repairs its checksum.
     Forgery,
+    /// A group with a postponed record is restored, and then gets new records.
+    PostponedRecord,
 }
 
 struct Year {
@@ -156,6 +159,7 @@ impl Year {
             Event::Rot => self.rot(),
             Event::WrongClock => self.wrong_clock(),
             Event::Forgery => self.forgery(),
+            Event::PostponedRecord => self.postponed_record(),
         }
     }
 
