@@ -116,7 +116,7 @@ pub enum PartitionCommand {
     /// process before it registers.
     KeepsMinimum(Start),
     /// Sets or removes settings of the cluster like [`Self::Configure`], and also those in
-    /// [`LEVEL_4_KEYS`](crate::LEVEL_4_KEYS).
+    /// the [keys](crate::Key) of level 4.
     ConfigureQuotas {
         /// Value of each key; `None` removes the setting.
         changes: BTreeMap<String, Option<String>>,

@@ -36,34 +36,23 @@ pub use map::usage::{NodeUsage, ReplicaLoad, StorageLimits, Usage};
 pub use map::{PartitionMap, TopicRef};
 pub use node::level2::LeaderLease;
 pub use node::{Node, NodeAddrs, NodeStatus, Registration, Start};
-pub use place::{TopicSpec, grow, grow_with, place, place_with, with_room};
+pub use place::{TopicSpec, grow, place, with_room};
 pub use plan::{
-    Imbalance, Plan, PlanOptions, PlanSummary, plan, plan_move, plan_with,
+    Imbalance, Plan, PlanOptions, PlanSummary, plan, plan_move,
     progress::{NodeProgress, progress},
     sizes::{PlanSizes, PlannedNode},
 };
 pub use policy::{Liveness, Policy};
 pub use rebalance::{Rebalance, RebalanceStatus};
 pub use reconcile::{Reconciler, reconcile};
-pub use rivven_settings::{
-    Effective, InSyncRule, KEYS, Key, LEVEL_2_KEYS, LEVEL_4_KEYS, Quotas, Scope, SettingError, Settings,
-    ZoneRule,
-};
-pub use state::PartitionState;
+pub use rivven_settings::{Effective, InSyncRule, Key, Quotas, Scope, SettingError, Settings, ZoneRule};
+pub use state::{ApplyAt, PartitionState};
 pub use topic::Topic;
 pub use topic::name::TopicName;
-
-/// Former name of [`PlanOptions`].
-#[deprecated(note = "renamed to `PlanOptions`")]
-pub type Goal = PlanOptions;
-
-/// Former name of [`Imbalance`].
-#[deprecated(note = "renamed to `Imbalance`")]
-pub type Spread = Imbalance;
 
 /// Parts for the other crates of this workspace. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::map::{Routing, leader_history::LeaderChanges};
+    pub use crate::map::leader_history::LeaderChanges;
     pub use crate::plan::progress::awaited_nodes;
 }

@@ -7,7 +7,7 @@ pub(crate) mod usage;
 
 use std::{collections::BTreeMap, ops::Deref, sync::Arc};
 
-use rivven_settings::{Effective, Settings, StoredSettings as _};
+use rivven_settings::{Effective, Settings};
 use rivven_types::NodeId;
 
 use self::{
@@ -392,17 +392,17 @@ impl<'a> TopicRef<'a> {
     }
 }
 
-/// Reads with which a node tells clients of new leaders.
-pub trait Routing {
+impl PartitionMap {
     /// Changes since a generation that matter for routing to `topics`, which are ascending.
     ///
     /// # Errors
     /// [`Compacted`]: they are no longer known.
-    fn leader_changes_since(&self, generation: u64, topics: &[TopicId]) -> Result<LeaderChanges, Compacted>;
-}
-
-impl Routing for PartitionMap {
-    fn leader_changes_since(&self, generation: u64, topics: &[TopicId]) -> Result<LeaderChanges, Compacted> {
+    #[doc(hidden)]
+    pub fn leader_changes_since(
+        &self,
+        generation: u64,
+        topics: &[TopicId],
+    ) -> Result<LeaderChanges, Compacted> {
         self.leader_history.changes(generation, topics)
     }
 }

@@ -40,8 +40,14 @@ pub struct TopicSpec {
     /// Whether fewer replicas are acceptable while the cluster has too few nodes. Off by default, since such a topic
     /// tolerates fewer failures than its replication factor suggests.
     pub allow_fewer_replicas: bool,
-    /// Settings of the topic by key; see [`KEYS`](crate::KEYS).
+    /// Settings of the topic by key; see [`Key`](crate::Key).
     pub settings: BTreeMap<String, String>,
+    /// Virtual nodes per node on the ring that breaks ties in [`place`]; default [`DEFAULT_VIRTUAL_NODES`]. The number
+    /// is lowered where the ring would exceed [`MAX_TOKENS`].
+    ///
+    /// A cluster uses its setting `partitioning.virtual_nodes` instead, so this field is not serialised.
+    #[serde(skip)]
+    pub virtual_nodes: Option<u32>,
 }
 
 impl TopicSpec {
@@ -53,6 +59,7 @@ impl TopicSpec {
             replication_factor: None,
             allow_fewer_replicas: false,
             settings: BTreeMap::new(),
+            virtual_nodes: None,
         }
     }
 
@@ -83,30 +90,12 @@ impl TopicSpec {
 /// Uses live nodes that are neither draining nor down and have a weight. Within the topic, replicas are distributed
 /// over the nodes of a zone by weight, exactly within one; likewise over the zones, as long as no zone holds more
 /// replicas of a partition than necessary. Remainders go to the nodes with the fewest existing replicas, then by the
-/// ring, which has [`DEFAULT_VIRTUAL_NODES`] per node; [`place_with`] takes another number. Preferred leaders are
-/// distributed in the same way.
+/// ring. Preferred leaders are distributed in the same way.
 ///
 /// # Errors
 /// [`PartitionError::NotEnoughNodes`], [`PartitionError::NotEnoughZones`], or an invalid name, number or setting. An
 /// existing topic of the same name is detected only when the command is applied.
 pub fn place(
-    state: &PartitionState,
-    members: &BTreeMap<NodeId, Liveness>,
-    name: &str,
-    spec: &TopicSpec,
-) -> Result<PartitionCommand, PartitionError> {
-    place_with(DEFAULT_VIRTUAL_NODES, state, members, name, spec)
-}
-
-/// Same as [`place`], with `virtual_nodes` per node on the ring.
-///
-/// The number is lowered where the ring would otherwise exceed [`MAX_TOKENS`], that is, with 4,096 virtual nodes, above
-/// 512 nodes.
-///
-/// # Errors
-/// Same as [`place`].
-pub fn place_with(
-    virtual_nodes: u32,
     state: &PartitionState,
     members: &BTreeMap<NodeId, Liveness>,
     name: &str,
@@ -126,7 +115,7 @@ pub fn place_with(
         replication_factor,
         allow_fewer: spec.allow_fewer_replicas,
         zones: effective.zones(),
-        virtual_nodes,
+        virtual_nodes: spec.virtual_nodes.unwrap_or(DEFAULT_VIRTUAL_NODES),
     };
     Ok(PartitionCommand::CreateTopic {
         assignment: assignment(state, members, &name, 0..spec.partitions, wanted)?,
@@ -137,7 +126,8 @@ pub fn place_with(
     })
 }
 
-/// Computes the command that extends a topic to a total of `partitions`, placed like those of [`place`].
+/// Computes the command that extends a topic to a total of `partitions`, placed like those of [`place`] on a ring
+/// with `virtual_nodes` per node.
 ///
 /// Most record keys then map to other partitions.
 ///
@@ -148,20 +138,7 @@ pub fn grow(
     members: &BTreeMap<NodeId, Liveness>,
     name: &str,
     partitions: u32,
-) -> Result<PartitionCommand, PartitionError> {
-    grow_with(DEFAULT_VIRTUAL_NODES, state, members, name, partitions)
-}
-
-/// Same as [`grow`], with `virtual_nodes` per node on the ring, as for [`place_with`].
-///
-/// # Errors
-/// Same as [`grow`].
-pub fn grow_with(
     virtual_nodes: u32,
-    state: &PartitionState,
-    members: &BTreeMap<NodeId, Liveness>,
-    name: &str,
-    partitions: u32,
 ) -> Result<PartitionCommand, PartitionError> {
     let topic = state.map().topic(name).ok_or(PartitionError::UnknownTopic)?;
     let first = topic.partition_count();

@@ -105,25 +105,16 @@ pub struct Imbalance {
 /// zone rule forbids that, another replica makes room. Nodes that are suspect, down or draining keep their replicas and
 /// get no new ones. Partitions that are already moving are not changed.
 ///
-/// # Errors
-/// [`PartitionError::NotEnoughNodes`]: no node can take replicas.
-pub fn plan(
-    state: &PartitionState,
-    members: &BTreeMap<NodeId, Liveness>,
-    options: &PlanOptions,
-) -> Result<Plan, PartitionError> {
-    plan_with(state, members, options, &Usage::default())
-}
-
-/// Same as [`plan`], and then evens out bytes and traffic as far as each topic stays spread.
+/// Then evens out the bytes and traffic in `usage`, as far as each topic stays spread. Pass `Usage::default()` to plan by
+/// counts alone.
 ///
 /// A node whose share would exceed 80 % of its capacity gets a smaller one. No node is filled beyond 85 %, in whatever
 /// order the moves run. Nothing moves while each node has 85 to 108 % of its share of the bytes, and 50 to 125 % of
 /// that of the traffic.
 ///
 /// # Errors
-/// Same as [`plan`].
-pub fn plan_with(
+/// [`PartitionError::NotEnoughNodes`]: no node can take replicas.
+pub fn plan(
     state: &PartitionState,
     members: &BTreeMap<NodeId, Liveness>,
     options: &PlanOptions,

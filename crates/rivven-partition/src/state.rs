@@ -39,10 +39,6 @@ pub struct PartitionState {
     offset: u64,
 }
 
-/// Gap in the topic ids after a recovery: exceeds the number of topics that the lost part of a history can have
-/// created. Small enough for thousands of recoveries.
-const TOPIC_GAP: u64 = 1 << 32;
-
 /// Effect of an accepted command.
 #[derive(Debug, Default)]
 struct Effect {
@@ -73,21 +69,46 @@ impl Effect {
     }
 }
 
+/// Log entry at which a command is applied. A log index converts to it, with level 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ApplyAt {
+    /// Index of the entry.
+    pub log_index: u64,
+    /// Finalised level of the feature `rivven` at the entry. From level 6 on, once any topic was deleted, new
+    /// partitions begin with an epoch above all earlier ones.
+    pub level: u32,
+}
+
+impl From<u64> for ApplyAt {
+    fn from(log_index: u64) -> Self {
+        Self { log_index, level: 0 }
+    }
+}
+
 impl PartitionState {
-    /// Applies one command of the log entry at `log_index`.
+    /// Applies one command of the log entry `at`.
     ///
     /// Deterministic: equal states and commands give equal states and responses on every member.
     ///
     /// # Errors
     /// Reason for refusing the command. The state is then unchanged.
-    pub fn apply(&mut self, log_index: u64, command: PartitionCommand) -> PartitionResponse {
-        self.apply_command(0, log_index, command)
-    }
-
-    fn apply_command(&mut self, level: u32, log_index: u64, command: PartitionCommand) -> PartitionResponse {
+    pub fn apply(&mut self, at: impl Into<ApplyAt>, command: PartitionCommand) -> PartitionResponse {
+        let ApplyAt { log_index, level } = at.into();
+        let extended = match &command {
+            PartitionCommand::AddPartitions { topic, first, .. } => Some((*topic, *first)),
+            _ => None,
+        };
         let generation = self.generation_at(log_index);
         let effect = self.run(generation, level, command)?;
-        Ok(self.record(generation, effect))
+        let applied = self.record(generation, effect);
+        let added = match applied {
+            Applied::TopicCreated { topic, .. } => Some((topic, 0)),
+            _ => extended,
+        };
+        if let Some((topic, first)) = added {
+            self.raise_first_epochs(level, topic, first);
+        }
+        Ok(applied)
     }
 
     /// Applies the report of a node about its own replicas, like [`Self::apply`].
@@ -120,17 +141,12 @@ impl PartitionState {
     /// Adapts the state to a cluster that was recovered or restored from a backup at this log entry. The lost part of
     /// the old history may have assigned ids and epochs that are unknown here.
     ///
-    /// To avoid reusing them, leader epochs, partition epochs and generations skip `gap`, which exceeds the number of
-    /// entries that can have been lost, and topic ids skip 2^32. All partitions lose their leader: the last leader of
-    /// the old history is unknown, so the next one waits until a lease has expired.
-    pub fn refounded(&mut self, log_index: u64, gap: u64) {
-        let next_topic = self.next_topic.saturating_add(TOPIC_GAP);
-        self.refound(log_index, next_topic, &|last| last.saturating_add(gap));
-    }
-
-    /// Like [`Self::refounded`]: each epoch and the generation continue at `next` of their last value, which must be
-    /// higher and keep their order. Topic ids have fewer bits, so they count as multiples of 256.
-    pub fn refounded_to(&mut self, log_index: u64, next: impl Fn(u64) -> u64) {
+    /// To avoid reusing them, each epoch and the generation continue at `next` of their last value, which must be higher
+    /// and keep their order. Topic ids have fewer bits, so they count as multiples of 256.
+    ///
+    /// All partitions lose their leader: the last leader of the old history is unknown, so the next one waits until a
+    /// lease has expired.
+    pub fn refounded(&mut self, log_index: u64, next: impl Fn(u64) -> u64) {
         const SCALE: u64 = 256;
         let next_topic = next(self.next_topic.saturating_mul(SCALE)).div_ceil(SCALE);
         self.refound(log_index, next_topic, &next);

@@ -6,11 +6,7 @@ use rivven_types::{BootEpoch, InstanceId, NodeId};
 
 use crate::{
     NodeAddrs, NodeStatus, PartitionCommand, PartitionMap, PartitionState, Registration, TopicRef, TopicSpec,
-    internal::{LeaderChanges, Routing as _},
-    map::history::ordered,
-    place,
-    policy::Liveness,
-    reconcile,
+    internal::LeaderChanges, map::history::ordered, place, policy::Liveness, reconcile,
 };
 
 pub(crate) type Members = BTreeMap<NodeId, Liveness>;

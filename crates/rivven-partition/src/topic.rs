@@ -8,7 +8,7 @@ use std::{
 };
 
 use rivven_hashring::TopicKey;
-use rivven_settings::{MAX_REPLICATION_FACTOR, Settings, StoredSettings as _};
+use rivven_settings::{MAX_REPLICATION_FACTOR, Settings};
 use serde::{Deserialize, Serialize};
 
 use self::name::TopicName;

@@ -26,7 +26,7 @@ pub struct Key {
     /// Default value.
     pub default: &'static str,
     /// Feature level of `rivven` that introduces the key. At lower levels, the key is refused as unknown.
-    pub(super) level: u32,
+    pub level: u32,
     pub(super) check: fn(&str) -> bool,
 }
 
@@ -36,15 +36,6 @@ impl Key {
         TABLE.iter().filter(move |key| key.level <= level)
     }
 }
-
-/// Settings that exist at every feature level. [`Key::up_to`] also returns the settings that later levels add.
-pub const KEYS: [Key; 9] = rows(0);
-
-/// Settings that level 2 of the feature `rivven` adds. At lower levels, they are refused as unknown.
-pub const LEVEL_2_KEYS: [Key; 1] = rows(KEYS.len());
-
-/// Settings that level 4 of the feature `rivven` adds. At lower levels, they are refused as unknown.
-pub const LEVEL_4_KEYS: [Key; 8] = rows(KEYS.len() + LEVEL_2_KEYS.len());
 
 /// Name of the setting for the source of the in-sync replicas.
 pub const IN_SYNC: &str = "in-sync";
@@ -294,12 +285,6 @@ const TABLE: &[Key] = &[
         check: |text| within(text, 128, 2_048),
     },
 ];
-
-/// `N` rows of the table, from `first` on.
-#[expect(clippy::expect_used, reason = "evaluated while compiling")]
-const fn rows<const N: usize>(first: usize) -> [Key; N] {
-    *TABLE.split_at(first).1.first_chunk().expect("rows of the table")
-}
 
 fn within(text: &str, least: u64, most: u64) -> bool {
     // Only the canonical notation is valid, so that equal settings have equal texts.

@@ -8,9 +8,7 @@ mod quotas;
 mod settings;
 mod units;
 
-pub use keys::{IN_SYNC, KEYS, Key, LEVEL_2_KEYS, LEVEL_4_KEYS, MIN_IN_SYNC, Scope};
+pub use keys::{IN_SYNC, Key, MIN_IN_SYNC, Scope};
 pub use limits::*;
 pub use quotas::Quotas;
-pub use settings::{
-    Effective, InSyncRule, Known, MAJORITY_LEVEL, SettingError, Settings, StoredSettings, ZoneRule,
-};
+pub use settings::{Effective, InSyncRule, Known, MAJORITY_LEVEL, SettingError, Settings, ZoneRule};

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use rivven_types::explain;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -92,13 +93,11 @@ pub enum ZoneRule {
 #[non_exhaustive]
 pub enum SettingError {
     /// The key does not exist, or not at this level. Check its name, or begin it with `x-`.
-    #[error("{}", describe_unknown(key))]
     UnknownKey {
         /// Name of the key.
         key: String,
     },
     /// The value is invalid for this key.
-    #[error("{key} takes {values}")]
     InvalidValue {
         /// Name of the key.
         key: String,
@@ -106,43 +105,39 @@ pub enum SettingError {
         values: String,
     },
     /// An application-defined key or value is too long, or there are too many.
-    #[error(
-        "keys of your own have at most {MAX_SETTING_KEY_LEN} bytes of a-z 0-9 - . and values \
-         {MAX_SETTING_VALUE_LEN}, and there are at most {MAX_OWN_SETTINGS}; shorten {key} or remove some"
-    )]
     TooMuch {
         /// Name of the key.
         key: String,
     },
 }
 
-/// Cause and remedy of [`SettingError::UnknownKey`]. A known key with `x-` before it would be accepted and do nothing.
-fn describe_unknown(key: &str) -> String {
-    const FINALIZE: &str = "upgrade all nodes, and finalise the level that `rivven-node feature list` offers";
-    match Key::up_to(u32::MAX)
+/// Remedy for a key that exists, but not at the finalised level.
+const FINALIZE: &str = "upgrade all nodes, and finalise the level that `rivven-node feature list` offers";
+
+/// Scope of `key`, if any feature level has it.
+fn scope_of(key: &str) -> Option<Scope> {
+    Key::up_to(u32::MAX)
         .find(|row| row.name == key)
         .map(|row| row.scope)
-    {
-        None => {
-            format!("there is no key {key} at this level; check its name, or begin a key of your own with x-")
-        }
-        Some(Scope::Topic) => format!("{key} needs a higher feature level; {FINALIZE}"),
-        Some(Scope::Cluster) => format!(
-            "{key} is a setting of the whole cluster, and may need a higher feature level; set it with `rivven-node \
-             settings set`. If that is refused, {FINALIZE}"
-        ),
-    }
 }
 
-impl SettingError {
-    /// Stable code of the error, for programs.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::UnknownKey { .. } => "unknown-setting",
-            Self::InvalidValue { .. } => "invalid-setting",
-            Self::TooMuch { .. } => "setting-too-long",
-        }
+explain! {
+    impl SettingError -> &'static str {
+        Self::UnknownKey { key } if scope_of(key) == Some(Scope::Topic) =>
+            UNKNOWN_SETTING("{key} needs a higher feature level")
+            remedy("{FINALIZE}"),
+        Self::UnknownKey { key } if scope_of(key) == Some(Scope::Cluster) =>
+            UNKNOWN_SETTING("{key} is a setting of the whole cluster, and may need a higher feature level")
+            remedy("set it with `rivven-node settings set`. If that is refused, {FINALIZE}"),
+        // Only here is `x-` advised: a known key with it would be accepted, and do nothing.
+        Self::UnknownKey { key } => UNKNOWN_SETTING("there is no key {key} at this level")
+            remedy("check its name, or begin a key of your own with x-"),
+        Self::InvalidValue { key, values } => INVALID_SETTING("{key} takes {values}"),
+        Self::TooMuch { key } => SETTING_TOO_LONG(
+                "keys of your own have at most {MAX_SETTING_KEY_LEN} bytes of a-z 0-9 - . and values \
+                 {MAX_SETTING_VALUE_LEN}, and there are at most {MAX_OWN_SETTINGS}",
+            )
+            remedy("shorten {key} or remove some"),
     }
 }
 
@@ -185,33 +180,13 @@ impl Settings {
     fn number(&self, key: &str) -> Option<u64> {
         self.get(key)?.parse().ok()
     }
-}
 
-/// Operations of the replicated map that stores [`Settings`].
-pub trait StoredSettings {
-    /// Same as [`Settings::with`]. Keys that are not in `known` are unknown, as in earlier releases.
+    /// Same as [`Settings::with`]. Keys that are not in `known` are unknown.
     ///
     /// # Errors
     /// [`SettingError`].
-    fn with_keys(
-        &self,
-        scope: Scope,
-        changes: &BTreeMap<String, Option<String>>,
-        known: Known,
-    ) -> Result<Settings, SettingError>;
-
-    /// Whether commands can have led to these settings.
-    fn is_sound(&self, scope: Scope, level2: bool) -> bool;
-
-    /// Whether these are the settings of a set of shards.
-    fn has_shards(&self) -> bool;
-
-    /// Lease of partition leaders in ms that an operator has set; 0 if none.
-    fn leader_lease_ms(&self) -> u64;
-}
-
-impl StoredSettings for Settings {
-    fn with_keys(
+    #[doc(hidden)]
+    pub fn with_keys(
         &self,
         scope: Scope,
         changes: &BTreeMap<String, Option<String>>,
@@ -235,7 +210,10 @@ impl StoredSettings for Settings {
         Ok(Self((!map.is_empty()).then(|| Arc::new(map))))
     }
 
-    fn is_sound(&self, scope: Scope, level2: bool) -> bool {
+    /// Whether commands can have led to these settings.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_sound(&self, scope: Scope, level2: bool) -> bool {
         let known = Known { level2, ..Known::ALL };
         let mut own = 0;
         let sound = self.iter().all(|(key, value)| {
@@ -245,11 +223,17 @@ impl StoredSettings for Settings {
         sound && own <= MAX_OWN_SETTINGS && self.0.as_ref().is_none_or(|map| !map.is_empty())
     }
 
-    fn has_shards(&self) -> bool {
+    /// Whether these are the settings of a set of shards.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_shards(&self) -> bool {
         self.get(SHARDS.0).is_some()
     }
 
-    fn leader_lease_ms(&self) -> u64 {
+    /// Lease of partition leaders in ms that an operator has set; 0 if none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn leader_lease_ms(&self) -> u64 {
         self.number(LEADER_LEASE).unwrap_or(0)
     }
 }

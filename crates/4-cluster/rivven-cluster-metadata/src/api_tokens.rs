@@ -7,7 +7,7 @@ use std::{
 
 use rivven_transport::identity::{Access, ApiSecretHash, Label};
 use rivven_transport_rpc::internal::now_s;
-use rivven_types::ClusterId;
+use rivven_types::{ClusterId, explain};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of API tokens, expired ones not counted.
@@ -57,36 +57,27 @@ impl ApiToken {
 #[non_exhaustive]
 pub enum ApiTokenRefusal {
     /// The list is full. Revoke tokens that nobody needs.
-    #[error(
-        "the cluster has {MAX_API_TOKENS} API tokens, a fixed limit; revoke those that nobody needs with \
-         `rivven-node token revoke`"
-    )]
     Full,
     /// A token has this name and has not expired. Revoke it first, or choose another name.
-    #[error(
-        "there is a token with this name; choose another name, or revoke it first with `rivven-node token revoke`"
-    )]
     Exists,
     /// There is no token with this name.
-    #[error("there is no token with this name; `rivven-node token list` shows them")]
     Unknown,
     /// The name or the permissions are invalid.
-    #[error(
-        "a token has a name of 1 to 64 characters from a-z, 0-9, `.`, `_` and `-`, a role, and key prefixes"
-    )]
     Malformed,
 }
 
-impl ApiTokenRefusal {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Full => "api-tokens-full",
-            Self::Exists => "api-token-exists",
-            Self::Unknown => "unknown-api-token",
-            Self::Malformed => "bad-api-token",
-        }
+explain! {
+    impl ApiTokenRefusal -> &'static str {
+        Self::Full => API_TOKENS_FULL("the cluster has {MAX_API_TOKENS} API tokens, a fixed limit")
+            remedy("revoke those that nobody needs with `rivven-node token revoke`"),
+        Self::Exists => API_TOKEN_EXISTS("there is a token with this name")
+            remedy("choose another name, or revoke it first with `rivven-node token revoke`"),
+        Self::Unknown => UNKNOWN_API_TOKEN("there is no token with this name")
+            remedy("`rivven-node token list` shows them"),
+        Self::Malformed => BAD_API_TOKEN(
+                "a token has a name of 1 to 64 characters from a-z, 0-9, `.`, `_` and `-`, a role, and \
+                 key prefixes",
+            ),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_transport::identity::{CLOCK_TOLERANCE_S, CertificateRecord, Holder, KeyHash, Revocations};
+use rivven_types::explain;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of known certificates, expired ones not counted.
@@ -50,32 +51,30 @@ pub struct Revocation {
 #[non_exhaustive]
 pub enum RevokeRefusal {
     /// The list is full. Delete revocations whose certificates are no longer valid.
-    #[error(
-        "{} revocations are in force, a fixed limit; delete those that no certificate needs any more \
-         with `rivven-node cert unrevoke --ended`; if there are none, `rivven-node cert rotate-ca` ends all earlier ones",
-        CertificateRegistry::MAX_REVOCATIONS
-    )]
     Full,
     /// There is no such revocation.
-    #[error("there is no revocation with this number; `rivven-node cert list` shows them")]
     Unknown,
     /// The serial number or the reason is too long, or the serial number is not hexadecimal.
-    #[error(
-        "the serial number must have 1 to 64 hexadecimal digits, and the reason at most {MAX_REASON} bytes; \
-         `rivven-node cert list` shows serial numbers"
-    )]
     Malformed,
 }
 
-impl RevokeRefusal {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Full => "revocations-full",
-            Self::Unknown => "unknown-revocation",
-            Self::Malformed => "bad-revocation",
-        }
+explain! {
+    impl RevokeRefusal -> &'static str {
+        Self::Full => REVOCATIONS_FULL(
+                "{} revocations are in force, a fixed limit",
+                CertificateRegistry::MAX_REVOCATIONS,
+            )
+            remedy(
+                "delete those that no certificate needs any more with `rivven-node cert unrevoke \
+                 --ended`; if there are none, `rivven-node cert rotate-ca` ends all earlier ones",
+            ),
+        Self::Unknown => UNKNOWN_REVOCATION("there is no revocation with this number")
+            remedy("`rivven-node cert list` shows them"),
+        Self::Malformed => BAD_REVOCATION(
+                "the serial number must have 1 to 64 hexadecimal digits, and the reason at most \
+                 {MAX_REASON} bytes",
+            )
+            remedy("`rivven-node cert list` shows serial numbers"),
     }
 }
 

@@ -19,13 +19,15 @@ use rivven_kv::{
     KeyRange, KvCommand, KvQuotas, KvResponse, KvStore, KvUse, MAX_TXN_OPS, Refusal,
     internal::check_txn_entries,
 };
-use rivven_partition::{PartitionCommand, PartitionResponse, PartitionState, Quotas, ReplicaCommand};
+use rivven_partition::{
+    ApplyAt, PartitionCommand, PartitionResponse, PartitionState, Quotas, ReplicaCommand,
+};
 use rivven_raft_client::{ApplyCtx, ClientLimits, RIVVEN_FEATURE, StateMachine};
 use rivven_transport::{
     identity::{DELETED_RECORDS, KeyGrants, Role},
     join::{TokenBook, TokenRefusal},
 };
-use rivven_types::internal::encoding;
+use rivven_types::{codes, internal::encoding};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -188,9 +190,11 @@ impl ClusterState {
                     command,
                     PartitionCommand::Configure { .. } | PartitionCommand::ConfigureQuotas { .. }
                 );
-                let response = self
-                    .partitions
-                    .apply_at_level(ctx.rivven_level, ctx.log_index, command);
+                let at = ApplyAt {
+                    log_index: ctx.log_index,
+                    level: ctx.rivven_level,
+                };
+                let response = self.partitions.apply(at, command);
                 if changes_quotas {
                     self.quotas = self.partitions.map().effective().quotas();
                 }
@@ -284,13 +288,13 @@ impl StateMachine for ClusterState {
     fn check(command: &ClusterCommand) -> Result<(), Refusal> {
         if command.ops.is_empty() || command.ops.len() > MAX_OPS {
             let message = format!("{} operations; give 1 to {MAX_OPS}", command.ops.len());
-            return Err(Refusal::new("operations-out-of-range", message));
+            return Err(Refusal::new(codes::OPERATIONS_OUT_OF_RANGE, message));
         }
         // Each transaction may return as much as fits in a message, and every node holds the whole response in memory.
         let is_txn = |op: &&Op| matches!(op, Op::Kv(KvCommand::Txn(_)));
         if command.ops.iter().filter(is_txn).count() > 1 {
             let message = "several transactions in one command; propose each by itself";
-            return Err(Refusal::new("operations-out-of-range", message));
+            return Err(Refusal::new(codes::OPERATIONS_OUT_OF_RANGE, message));
         }
         command.ops.iter().try_for_each(|op| match op {
             Op::Kv(KvCommand::Txn(txn)) => {
@@ -419,7 +423,7 @@ impl StateMachine for ClusterState {
     fn refounded(&mut self, ctx: &ApplyCtx) {
         self.kv.refounded(ctx);
         self.partitions
-            .refounded_to(ctx.log_index, |last| ctx.after_refounding(last));
+            .refounded(ctx.log_index, |last| ctx.after_refounding(last));
         Arc::make_mut(&mut self.states).refounded(|last| ctx.after_refounding(last));
     }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rivven_kv::{KeyRange, KvCommand, KvResponse, KvStore, KvUse, Refusal};
 use rivven_partition::PartitionMap;
 use rivven_raft_client::MAX_COMMAND_BYTES;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, codes};
 use serde::{Deserialize, Serialize};
 
 /// Memory of a key beyond the bytes that it counts for in quotas: the rounding of allocations, and half-empty nodes of
@@ -131,7 +131,7 @@ impl MemoryLimits {
             "{}; delete keys, or ask an operator to give node {node} more memory",
             limit.describe(node)
         );
-        KvResponse::Refused(Refusal::new("memory-full", message))
+        KvResponse::Refused(Refusal::new(codes::MEMORY_FULL, message))
     }
 }
 

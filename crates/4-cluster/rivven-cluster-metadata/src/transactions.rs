@@ -6,6 +6,7 @@
 
 use rivven_kv::{KvTxn, MAX_TXN_OPS, Refusal};
 use rivven_partition::PartitionMap;
+use rivven_types::codes;
 
 /// Level of the feature `rivven` that a transaction of more than [`MAX_TXN_OPS`] needs.
 pub(crate) const LEVEL: u32 = 9;
@@ -50,7 +51,7 @@ pub(crate) fn check_largest(length: usize) -> Result<(), Refusal> {
 /// Gives a transaction that lacks the feature level the code with which earlier releases refuse it. Returns any other
 /// `refusal` unchanged.
 pub fn explain(length: usize, refusal: Refusal) -> Refusal {
-    if length <= MAX_TXN_OPS || refusal.code != "feature-not-finalized" {
+    if length <= MAX_TXN_OPS || refusal.code != codes::FEATURE_NOT_FINALIZED {
         return refusal;
     }
     too_long(format!(
@@ -60,5 +61,5 @@ pub fn explain(length: usize, refusal: Refusal) -> Refusal {
 }
 
 fn too_long(message: String) -> Refusal {
-    Refusal::new("operations-out-of-range", message)
+    Refusal::new(codes::OPERATIONS_OUT_OF_RANGE, message)
 }

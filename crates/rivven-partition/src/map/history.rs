@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rivven_types::NodeId;
+use rivven_types::{NodeId, explain};
 use thiserror::Error;
 
 use crate::{HISTORY_COMMANDS, HISTORY_KEYS, TopicId, ids::PartitionKey};
@@ -43,17 +43,16 @@ struct Page {
 ///
 /// Read the whole map, then watch for changes after its generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("changes are known only after generation {known_after}; read the whole map and go on from there")]
 pub struct Compacted {
     /// Oldest generation after which all changes are known.
     pub known_after: u64,
 }
 
-impl Compacted {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(self) -> &'static str {
-        "assignments-compacted"
+explain! {
+    impl Compacted -> &'static str {
+        Self { known_after } =>
+            ASSIGNMENTS_COMPACTED("changes are known only after generation {known_after}")
+            remedy("read the whole map and go on from there"),
     }
 }
 

@@ -188,8 +188,11 @@ fn ties_are_broken_by_the_ring_of_the_given_number_of_virtual_nodes() {
             .unwrap();
         let owners = (0..50).map(|topic| {
             let name = format!("topic-{topic}");
-            let spec = TopicSpec::new(1).replication_factor(3);
-            let placed = place_with(virtual_nodes, &state, &members, &name, &spec).unwrap();
+            let spec = TopicSpec {
+                virtual_nodes: Some(virtual_nodes),
+                ..TopicSpec::new(1).replication_factor(3)
+            };
+            let placed = place(&state, &members, &name, &spec).unwrap();
             let PartitionCommand::CreateTopic { assignment, .. } = placed else {
                 panic!("{placed:?}");
             };
@@ -207,19 +210,18 @@ fn ties_are_broken_by_the_ring_of_the_given_number_of_virtual_nodes() {
 fn topics_grow_by_the_ring_of_the_given_number_of_virtual_nodes() {
     let (mut state, members) = cluster(&[""; 7]);
     create(&mut state, &members, "orders", &TopicSpec::new(1));
-    let grown = |virtual_nodes| grow_with(virtual_nodes, &state, &members, "orders", 20).unwrap();
-    assert_eq!(
-        grown(DEFAULT_VIRTUAL_NODES),
-        grow(&state, &members, "orders", 20).unwrap()
-    );
+    let grown = |virtual_nodes| grow(&state, &members, "orders", 20, virtual_nodes).unwrap();
     assert_ne!(grown(16), grown(DEFAULT_VIRTUAL_NODES));
 }
 
 #[test]
 fn many_nodes_with_many_virtual_nodes_fit_in_the_ring() {
     let (state, members) = cluster(&[""; 600]);
-    let spec = TopicSpec::new(1);
-    let placed = place_with(4_096, &state, &members, "orders", &spec).unwrap();
+    let spec = TopicSpec {
+        virtual_nodes: Some(4_096),
+        ..TopicSpec::new(1)
+    };
+    let placed = place(&state, &members, "orders", &spec).unwrap();
     let PartitionCommand::CreateTopic { assignment, .. } = placed else {
         panic!("{placed:?}");
     };

@@ -90,7 +90,7 @@ fn spread(counts: &[u64]) -> u64 {
 fn a_placed_cluster_needs_no_plan() {
     let (mut state, members) = cluster(&["a", "b", "c", "a", "b", "c"]);
     create(&mut state, &members, "orders", &TopicSpec::new(60));
-    let plan = plan(&state, &members, &PlanOptions::default()).unwrap();
+    let plan = plan(&state, &members, &PlanOptions::default(), &Usage::default()).unwrap();
     assert_eq!(
         (plan.is_empty(), plan.summary().lower_bound),
         (true, 0),
@@ -104,7 +104,7 @@ fn a_new_node_gets_its_share_and_nothing_else_moves() {
     let (mut state, mut members) = cluster(&[""; 4]);
     create(&mut state, &members, "orders", &TopicSpec::new(100));
     join(&mut state, &mut members, 5, "", 100);
-    let made = plan(&state, &members, &PlanOptions::default()).unwrap();
+    let made = plan(&state, &members, &PlanOptions::default(), &Usage::default()).unwrap();
     assert_eq!(
         (made.summary().replica_moves, made.summary().lower_bound),
         (60, 60)
@@ -118,7 +118,7 @@ fn a_new_node_gets_its_share_and_nothing_else_moves() {
     carry_out(&mut state, &members, &made);
     assert_eq!(sets(&state), expected);
     assert!(
-        plan(&state, &members, &PlanOptions::default())
+        plan(&state, &members, &PlanOptions::default(), &Usage::default())
             .unwrap()
             .is_empty()
     );
@@ -137,7 +137,7 @@ fn weights_count_and_weight_zero_empties() {
     for (node, weight) in [(1, Some(0)), (2, Some(50))] {
         apply(&mut state, PartitionCommand::SetNodeWeight { node, weight });
     }
-    let made = plan(&state, &members, &PlanOptions::default()).unwrap();
+    let made = plan(&state, &members, &PlanOptions::default(), &Usage::default()).unwrap();
     let (replicas, leaders) = counts(&targets(&state, &made), 1..6);
     // Weights 50, 100, 100 and 200; node 5 is limited to one replica of each partition.
     assert_eq!(replicas[0], 0);
@@ -175,7 +175,7 @@ fn pinned_partitions_stay_and_excluded_nodes_are_emptied() {
         pinned_topics: BTreeSet::from([topics[1]]),
         ..PlanOptions::default()
     };
-    let made = plan(&state, &members, &options).unwrap();
+    let made = plan(&state, &members, &options, &Usage::default()).unwrap();
     for planned in made.moves() {
         assert!(planned.topic == topics[0] && planned.partition >= 10);
         assert!(!planned.target.contains(&3));
@@ -194,7 +194,7 @@ fn what_is_down_waits_unless_it_is_to_be_replaced() {
     let (mut state, mut members) = cluster(&[""; 5]);
     create(&mut state, &members, "orders", &TopicSpec::new(50));
     members.insert(2, Liveness::Dead);
-    let waits = plan(&state, &members, &PlanOptions::default()).unwrap();
+    let waits = plan(&state, &members, &PlanOptions::default(), &Usage::default()).unwrap();
     assert!(
         waits
             .moves()
@@ -206,7 +206,7 @@ fn what_is_down_waits_unless_it_is_to_be_replaced() {
         replace_down: true,
         ..PlanOptions::default()
     };
-    let replaced = plan(&state, &members, &options).unwrap();
+    let replaced = plan(&state, &members, &options, &Usage::default()).unwrap();
     assert!(
         targets(&state, &replaced)
             .iter()
@@ -230,7 +230,7 @@ fn a_factor_that_changed_is_planned_for_and_hard_zones_are_never_shared() {
         replication_factor: 3,
     };
     apply(&mut state, command);
-    let made = plan(&state, &members, &PlanOptions::default()).unwrap();
+    let made = plan(&state, &members, &PlanOptions::default(), &Usage::default()).unwrap();
     let after = targets(&state, &made);
     assert!(after.iter().all(|set| set.len() == 3));
     let (replicas, leaders) = counts(&after, 1..5);
@@ -241,7 +241,11 @@ fn a_factor_that_changed_is_planned_for_and_hard_zones_are_never_shared() {
         zones: Some(ZoneRule::Hard),
         ..PlanOptions::default()
     };
-    assert!(plan(&state, &members, &options).unwrap().is_empty());
+    assert!(
+        plan(&state, &members, &options, &Usage::default())
+            .unwrap()
+            .is_empty()
+    );
 }
 
 /// Asserts the properties that every plan must have.
@@ -306,7 +310,7 @@ fn check_change(
             },
         );
     }
-    let made = plan(&state, &members, &PlanOptions::default()).unwrap();
+    let made = plan(&state, &members, &PlanOptions::default(), &Usage::default()).unwrap();
     check_plan(&state, &members, &made)?;
     // Where the zone rule forbids direct moves, a detour costs at most one additional copy per move.
     let summary = made.summary();
@@ -333,7 +337,7 @@ fn check_change(
         carry_out(&mut state, &members, &made);
         prop_assert_eq!(sets(&state), expected);
     }
-    let again = plan(&state, &members, &PlanOptions::default()).unwrap();
+    let again = plan(&state, &members, &PlanOptions::default(), &Usage::default()).unwrap();
     prop_assert!(again.is_empty(), "{:?}", again.summary());
     Ok(())
 }
@@ -376,7 +380,7 @@ fn a_full_zone_is_left_by_the_replica_of_the_fullest_node() {
         assignment,
     };
     apply(&mut state, command);
-    let made = plan(&state, &members, &PlanOptions::default()).unwrap();
+    let made = plan(&state, &members, &PlanOptions::default(), &Usage::default()).unwrap();
     assert_eq!(made.summary().replica_moves, 2, "{:?}", made.summary());
     check_plan(&state, &members, &made).unwrap();
 }
@@ -428,7 +432,7 @@ proptest! {
         let quota = (total / 4, total.div_ceil(4));
         let mut held: BTreeMap<NodeId, u64> = (1..5).map(|node| (node, 0)).collect();
         let best = fewest(&assignment, &choices, &mut held, quota).unwrap();
-        let made = plan(&state, &members, &PlanOptions::default()).unwrap();
+        let made = plan(&state, &members, &PlanOptions::default(), &Usage::default()).unwrap();
         check_plan(&state, &members, &made)?;
         let (replicas, _) = counts(&targets(&state, &made), 1..5);
         prop_assert!(spread(&replicas) <= 1, "{replicas:?}");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rivven_settings::{MAX_REPLICATION_FACTOR, Scope, StoredSettings as _};
+use rivven_settings::{MAX_REPLICATION_FACTOR, Scope};
 
 use super::{PartitionState, nodes::check_registration, planned};
 use crate::{

@@ -3,50 +3,33 @@
 use std::sync::Arc;
 
 use super::PartitionState;
-use crate::{Applied, LeaderEpoch, PartitionCommand, PartitionEpoch, PartitionResponse};
+use crate::{LeaderEpoch, PartitionEpoch, TopicId};
 
 /// Level of the feature `rivven` from which on new partitions begin above the epochs of deleted ones.
 const LEVEL: u32 = 6;
 
 impl PartitionState {
-    /// [`Self::apply`] at the finalised `level` of the feature `rivven`.
-    ///
-    /// From level 6 on, once any topic was deleted, new partitions begin with an epoch above the generation. An epoch
-    /// grows by one per log entry at most, so this exceeds every earlier one, and the names of deleted topics need not
-    /// be kept.
-    ///
-    /// # Errors
-    /// As [`Self::apply`].
-    pub fn apply_at_level(
-        &mut self,
-        level: u32,
-        log_index: u64,
-        command: PartitionCommand,
-    ) -> PartitionResponse {
-        let extended = match &command {
-            PartitionCommand::AddPartitions { topic, first, .. } => Some((*topic, *first)),
-            _ => None,
-        };
-        let applied = self.apply_command(level, log_index, command)?;
-        let added = match applied {
-            Applied::TopicCreated { topic, .. } => Some((topic, 0)),
-            _ => extended,
-        };
+    /// Lets the new partitions of `topic`, from `first` on, begin with an epoch above the generation, once any topic was
+    /// deleted. An epoch grows by one per log entry at most, so this exceeds every earlier one, and the names of deleted
+    /// topics need not be kept.
+    pub(super) fn raise_first_epochs(&mut self, level: u32, topic: TopicId, first: u32) {
         let has_deleted = self.next_topic > self.map.topics.len() as u64;
-        if let Some((topic, first)) = added.filter(|_| level >= LEVEL && has_deleted)
-            && let Some(topic) = Arc::make_mut(&mut self.map.topics).get_mut(topic)
-        {
-            let epoch = self.map.generation.saturating_add(1);
-            let is_shard_set = topic.is_shard_set();
-            for partition in first..topic.partition_count() {
-                if let Some(cell) = topic.cells.get_mut(partition) {
-                    // The owner of a deleted shard of the same name may act until its lease ends.
-                    cell.cleared &= !is_shard_set;
-                    (cell.leader_epoch, cell.partition_epoch) = (LeaderEpoch(epoch), PartitionEpoch(epoch));
-                }
+        if level < LEVEL || !has_deleted {
+            return;
+        }
+        let Some(topic) = Arc::make_mut(&mut self.map.topics).get_mut(topic) else {
+            return;
+        };
+        let epoch = self.map.generation.saturating_add(1);
+        let is_shard_set = topic.is_shard_set();
+        for partition in first..topic.partition_count() {
+            if let Some(cell) = topic.cells.get_mut(partition) {
+                // The owner of a deleted shard of the same name may act until its lease ends.
+                cell.cleared &= !is_shard_set;
+                cell.leader_epoch = LeaderEpoch(epoch);
+                cell.partition_epoch = PartitionEpoch(epoch);
             }
         }
-        Ok(applied)
     }
 }
 
@@ -55,16 +38,15 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::testing::cluster;
+    use crate::{ApplyAt, PartitionCommand, testing::cluster};
 
     #[test]
     fn a_topic_that_is_created_again_continues_above_its_former_epochs() {
         for level in [5, 6] {
             let (mut state, _) = cluster(&[""]);
             let mut apply = |command| {
-                state
-                    .apply_at_level(level, state.generation() + 1, command)
-                    .unwrap();
+                let log_index = state.generation() + 1;
+                state.apply(ApplyAt { log_index, level }, command).unwrap();
                 let epoch = |partition| Some(state.map().leader("t", partition)?.1.0);
                 (
                     state.map().topic("t").map(|topic| topic.get().id),

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use rivven_settings::{IN_SYNC, Known, MIN_IN_SYNC, Scope, Settings, StoredSettings as _};
+use rivven_settings::{IN_SYNC, Known, MIN_IN_SYNC, Scope, Settings};
 use rivven_types::NodeId;
 
 use super::{Effect, PartitionState, planned};

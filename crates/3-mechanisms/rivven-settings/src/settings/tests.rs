@@ -1,7 +1,6 @@
 //! Tests of settings.
 
 use super::*;
-use crate::{KEYS, LEVEL_2_KEYS, LEVEL_4_KEYS};
 
 fn set(scope: Scope, key: &str, value: &str) -> Result<Settings, SettingError> {
     Settings::default().with(scope, &BTreeMap::from([(key.into(), Some(value.into()))]))
@@ -35,8 +34,7 @@ fn every_default_is_a_value_and_the_one_that_holds() {
 /// Changing these texts makes replicas of different releases diverge, which stops some of them.
 #[test]
 fn what_a_key_takes_is_worded_as_in_every_release() {
-    let texts: String = KEYS
-        .iter()
+    let texts: String = Key::up_to(0)
         .map(|key| format!("{}: {}\n", key.name, key.values))
         .collect();
     let hash = rivven_hashring::TopicKey::new(&texts).partition(0).0;
@@ -46,7 +44,7 @@ fn what_a_key_takes_is_worded_as_in_every_release() {
 /// Same for the keys of level 2, where the cluster has it.
 #[test]
 fn what_a_key_of_level_2_takes_is_worded_as_in_every_release() {
-    let [lease] = LEVEL_2_KEYS;
+    let lease = Key::up_to(2).find(|key| key.level == 2).unwrap();
     assert_eq!(
         lease.values,
         "auto: a quarter more than the longest election timeout; 1 to 60000: if that is longer, how long a \
@@ -59,16 +57,11 @@ fn what_a_key_of_level_2_takes_is_worded_as_in_every_release() {
 }
 
 #[test]
-fn the_released_lists_are_the_rows_of_their_levels() {
-    for (level, list) in [(0, &KEYS[..]), (2, &LEVEL_2_KEYS), (4, &LEVEL_4_KEYS)] {
-        let rows = Key::up_to(level).filter(|key| key.level == level);
-        assert!(rows.map(|key| key.name).eq(list.iter().map(|key| key.name)));
-    }
-}
-
-#[test]
 fn a_key_of_a_later_level_is_unknown_until_that_is_finalised() {
-    let later = Key { level: 7, ..KEYS[0] };
+    let later = Key {
+        level: 7,
+        ..*Key::up_to(0).next().unwrap()
+    };
     assert_eq!([6, 7].map(|level| Known::at(level).has(&later)), [false, true]);
 }
 

@@ -82,7 +82,7 @@ impl World {
     }
 
     fn plan(&self) -> Plan {
-        plan_with(&self.state, &self.members, &PlanOptions::default(), &self.usage()).unwrap()
+        plan(&self.state, &self.members, &PlanOptions::default(), &self.usage()).unwrap()
     }
 
     fn rebalance(&mut self) -> PlanSummary {
@@ -126,7 +126,13 @@ fn a_new_node_gets_its_share_of_every_topic_and_of_the_small_ones_together() {
         world.topic(1, &[0]);
     }
     world.join("");
-    let made = plan(&world.state, &world.members, &PlanOptions::default()).unwrap();
+    let made = plan(
+        &world.state,
+        &world.members,
+        &PlanOptions::default(),
+        &Usage::default(),
+    )
+    .unwrap();
     assert_eq!(
         (made.summary().replica_moves, made.summary().lower_bound),
         (42, 42)
@@ -388,7 +394,7 @@ fn absurd_reports_still_give_a_plan() {
             ReplicaLoad::new(u64::MAX, u64::MAX),
         );
     }
-    let made = plan_with(&world.state, &world.members, &PlanOptions::default(), &usage).unwrap();
+    let made = plan(&world.state, &world.members, &PlanOptions::default(), &usage).unwrap();
     assert!(targets(&world.state, &made).iter().all(|set| set.len() == 2));
 }
 

@@ -26,7 +26,13 @@ impl World {
         let spec = TopicSpec::new(12).replication_factor(1).setting("shards", "true");
         let command = place(&state, &members, "carts", &spec).unwrap();
         state
-            .apply_at_level(LEVEL, state.generation() + 1, command)
+            .apply(
+                crate::ApplyAt {
+                    log_index: state.generation() + 1,
+                    level: LEVEL,
+                },
+                command,
+            )
             .unwrap();
         let mut world = Self {
             state,

@@ -3,7 +3,7 @@
 use proptest::{collection::vec, prelude::*, sample::select};
 
 use super::*;
-use crate::{PlanOptions, RebalanceCommand, plan};
+use crate::{PlanOptions, RebalanceCommand, Usage, plan};
 
 /// Event that affects one node, the topic, the rebalance, or nothing.
 #[derive(Clone, Copy, Debug)]
@@ -86,7 +86,12 @@ impl World {
     }
 
     fn plan(&mut self) {
-        let Ok(made) = plan(&self.state, &self.members, &PlanOptions::default()) else {
+        let Ok(made) = plan(
+            &self.state,
+            &self.members,
+            &PlanOptions::default(),
+            &Usage::default(),
+        ) else {
             return;
         };
         if made.is_empty() || self.state.map().rebalance().is_some() {

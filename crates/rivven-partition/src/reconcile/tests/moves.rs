@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     FLAP_MEMORY_MS, MAX_REBUILD_FLAPS, MovePhase, PlanOptions, REBUILD_HOLD_MS, RebalanceCommand,
-    RebalanceStatus, plan,
+    RebalanceStatus, Usage, plan,
 };
 
 fn replicas(state: &PartitionState) -> Vec<Vec<NodeId>> {
@@ -144,7 +144,7 @@ fn begun() -> (PartitionState, Members, Vec<Vec<NodeId>>) {
     members.insert(5, Liveness::Alive);
     set(&mut state, "moves-in-flight", "1");
     let before = replicas(&state);
-    let made = plan(&state, &members, &PlanOptions::default()).unwrap();
+    let made = plan(&state, &members, &PlanOptions::default(), &Usage::default()).unwrap();
     assert_eq!(made.summary().replica_moves, 16);
     let command = RebalanceCommand::Begin {
         against: made.against(),
@@ -221,7 +221,7 @@ fn a_stale_plan_is_refused_and_so_is_a_second_rebalance() {
             weight: Some(200),
         },
     );
-    let made = plan(&state, &members, &PlanOptions::default()).unwrap();
+    let made = plan(&state, &members, &PlanOptions::default(), &Usage::default()).unwrap();
     apply(
         &mut state,
         PartitionCommand::SetNodeWeight {

@@ -1,5 +1,6 @@
 //! Node registration and status, settings, and size limits of topics.
 
+use rivven_hashring::DEFAULT_VIRTUAL_NODES;
 use rivven_types::InstanceId;
 
 use super::*;
@@ -258,7 +259,7 @@ fn a_weight_is_set_taken_back_and_limited() {
 fn a_topic_grows_and_never_shrinks() {
     let (mut state, members) = cluster(&["a", "b", "c"]);
     create(&mut state, &members, "orders", &TopicSpec::new(4));
-    let command = grow(&state, &members, "orders", 10).unwrap();
+    let command = grow(&state, &members, "orders", 10, DEFAULT_VIRTUAL_NODES).unwrap();
     apply(&mut state, command.clone());
     let topic = state.map().topic("orders").unwrap();
     assert_eq!(topic.partition_count(), 10);
@@ -275,12 +276,12 @@ fn a_topic_grows_and_never_shrinks() {
         (MAX_PARTITIONS_PER_TOPIC + 1, "invalid-partition-count"),
     ] {
         assert_eq!(
-            code(grow(&state, &members, "orders", partitions).unwrap_err()),
+            code(grow(&state, &members, "orders", partitions, DEFAULT_VIRTUAL_NODES).unwrap_err()),
             expected
         );
     }
     assert_eq!(
-        code(grow(&state, &members, "payments", 4).unwrap_err()),
+        code(grow(&state, &members, "payments", 4, DEFAULT_VIRTUAL_NODES).unwrap_err()),
         "unknown-topic"
     );
 }

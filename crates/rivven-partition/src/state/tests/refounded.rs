@@ -23,7 +23,7 @@ fn history_that_split() -> (PartitionState, PartitionState, crate::testing::Memb
 fn no_epoch_generation_or_topic_number_of_a_lost_history_comes_again() {
     let (mut state, lost, members) = history_that_split();
     let index = state.generation() + 1;
-    state.refounded(index, GAP);
+    state.refounded(index, |last| last + GAP);
     state.check().unwrap();
     assert_eq!(leaders(&state), [0; 4], "the last leaders are unknown here");
     assert!(state.generation() > lost.generation() && state.generation() >= index + GAP);
@@ -53,7 +53,7 @@ fn what_a_refounding_moved_survives_a_snapshot_and_adds_up() {
     let (mut state, _) = with_orders(&["", "", ""], 2, 3);
     for _ in 0..3 {
         let index = state.generation() + 1;
-        state.refounded(index, GAP);
+        state.refounded(index, |last| last + GAP);
     }
     let bytes = postcard::to_vec(&state).unwrap();
     let mut restored: PartitionState = postcard::from_bytes(&bytes).unwrap();
@@ -76,7 +76,7 @@ fn a_hand_over_under_way_ends_with_the_leadership() {
     asked.step = Step::HandOver { to: 2, at_ms: 1 };
     apply(&mut state, batch(&[asked]));
     let index = state.generation() + 1;
-    state.refounded(index, GAP);
+    state.refounded(index, |last| last + GAP);
     state.check().unwrap();
     let partition = state.map().partition("orders", 0).unwrap();
     assert_eq!((partition.leader(), partition.hand_over_to()), (None, None));
