@@ -4,6 +4,8 @@ pub(super) mod origin;
 
 use std::{fmt, path::Path};
 
+use rivven_types::{Code, Explain, Explanation, codes};
+
 use self::origin::Origin;
 
 /// Kind of a configuration error. Nothing was started or changed; correct the configuration and try again.
@@ -30,14 +32,18 @@ impl ConfigErrorKind {
     /// Stable code in kebab case.
     #[must_use]
     pub const fn code(self) -> &'static str {
+        self.row().as_str()
+    }
+
+    const fn row(self) -> Code {
         match self {
-            Self::Unreadable => "config-unreadable",
-            Self::Syntax => "config-syntax",
-            Self::UnknownKey => "config-unknown-key",
-            Self::DuplicateKey => "config-duplicate-key",
-            Self::WrongType => "config-wrong-type",
-            Self::InvalidValue => "config-invalid-value",
-            Self::MissingKey => "config-missing-key",
+            Self::Unreadable => codes::CONFIG_UNREADABLE,
+            Self::Syntax => codes::CONFIG_SYNTAX,
+            Self::UnknownKey => codes::CONFIG_UNKNOWN_KEY,
+            Self::DuplicateKey => codes::CONFIG_DUPLICATE_KEY,
+            Self::WrongType => codes::CONFIG_WRONG_TYPE,
+            Self::InvalidValue => codes::CONFIG_INVALID_VALUE,
+            Self::MissingKey => codes::CONFIG_MISSING_KEY,
         }
     }
 }
@@ -94,6 +100,26 @@ impl ConfigError {
             Origin::File { line, column, .. } => Some((*line, *column)),
             Origin::Unknown | Origin::Variable { .. } | Origin::Flag { .. } => None,
         }
+    }
+}
+
+impl Explain for ConfigError {
+    fn explain(&self) -> Explanation {
+        let Diagnostic {
+            kind,
+            message,
+            origin,
+            help,
+        } = &*self.0;
+        let source = match origin {
+            Origin::Unknown => String::new(),
+            Origin::File {
+                file, line, column, ..
+            } => format!("{}:{line}:{column}: ", file.name),
+            Origin::Variable { name, .. } | Origin::Flag { name, .. } => format!("{name}: "),
+        };
+        let cause = Explanation::new(kind.row(), message).after(source);
+        help.iter().fold(cause, Explanation::and_remedy)
     }
 }
 

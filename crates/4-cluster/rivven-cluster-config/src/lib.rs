@@ -9,6 +9,7 @@ mod check;
 mod dev;
 mod error;
 mod load;
+mod reference;
 mod schema;
 pub mod settings;
 mod shareable;
@@ -21,13 +22,13 @@ pub use agreement::Compared;
 pub use check::paths::check_expanded;
 pub use error::{ConfigError, ConfigErrorKind};
 pub use load::MAX_CONFIG_BYTES;
+pub use reference::{SettingRow, settings_reference};
 pub use schema::Agreement;
 pub use settings::{
     AdminSection, ClusterConfig, GossipSection, IssuerSection, PartitioningSection, Profile, RaftSection,
     Renewal, TlsSection,
-    api_access::{AnonymousAccess, ApiAccessSection},
+    anonymous::AnonymousAccess,
     audit::{AuditSection, AuditTarget},
     backup::BackupSection,
-    founding::FoundingSection,
     records::RecordsSection,
 };

@@ -1,6 +1,6 @@
 //! [`ClusterConfig`]: every setting of a node, with its default.
 
-pub(super) mod api_access;
+pub(super) mod anonymous;
 pub(super) mod audit;
 pub(super) mod backup;
 pub(super) mod founding;
@@ -18,8 +18,7 @@ use rivven_transport::{Provider, identity::SanTemplate};
 use rivven_types::{NodeId, PeerAddr};
 
 use crate::{
-    ApiAccessSection, AuditSection, BackupSection, FoundingSection, RecordsSection, error::origin::Origins,
-    yaml::value::Choice,
+    AnonymousAccess, AuditSection, BackupSection, RecordsSection, error::origin::Origins, yaml::value::Choice,
 };
 
 pub use audit::{AuditConfig, AuditOutput};
@@ -68,12 +67,6 @@ pub struct ClusterConfig {
     pub tls_provider: String,
     /// Renewal and issuing of certificates.
     pub tls: TlsSection,
-    /// `tls.expired_grace_days`: time in days after the expiry of a member's certificate in which this node still
-    /// renews it, or has it renewed. Default 365, from 0 to 3,650.
-    ///
-    /// A cluster that was stopped for longer than its certificates last can form again within this time. 0 refuses
-    /// every expired certificate. Equal on all nodes.
-    pub expired_grace_days: Option<u64>,
     /// Failure domain of this node; the replicas of a partition are spread across zones. Default: none, as with
     /// an empty name.
     pub zone: Option<String>,
@@ -107,8 +100,6 @@ pub struct ClusterConfig {
     pub memory_limit_mib: Option<u64>,
     /// Raft consensus.
     pub raft: RaftSection,
-    /// Founding of the cluster.
-    pub founding: FoundingSection,
     /// Gossip membership.
     pub gossip: GossipSection,
     /// Partition placement.
@@ -121,8 +112,6 @@ pub struct ClusterConfig {
     pub audit: AuditSection,
     /// HTTP interface of `rivven-node`; the library alone opens none.
     pub admin: AdminSection,
-    /// Access to the HTTP interface.
-    pub api_access: ApiAccessSection,
     /// Host name without an ordinal, set when `node_id` is `from-hostname`.
     pub(super) bad_hostname: Option<String>,
     pub(super) origins: Origins,
@@ -140,7 +129,6 @@ impl ClusterConfig {
             tls_dir: None,
             tls_provider: Provider::default().name().to_owned(),
             tls: TlsSection::default(),
-            expired_grace_days: None,
             zone: None,
             role: MemberRole::Auto,
             weight: NORMAL_WEIGHT,
@@ -151,14 +139,12 @@ impl ClusterConfig {
             tcp_clients: None,
             memory_limit_mib: None,
             raft: RaftSection::default(),
-            founding: FoundingSection::default(),
             gossip: GossipSection::default(),
             partitioning: PartitioningSection::default(),
             records: RecordsSection::default(),
             backup: BackupSection::default(),
             audit: AuditSection::default(),
             admin: AdminSection::default(),
-            api_access: ApiAccessSection::default(),
             bad_hostname: None,
             origins: Origins::default(),
         }
@@ -192,6 +178,12 @@ pub struct TlsSection {
     pub name_template: String,
     /// Renewal of this node's certificate. Default [`Renewal::Automatic`].
     pub renewal: Renewal,
+    /// Time in days after the expiry of a member's certificate in which this node still
+    /// renews it, or has it renewed. Default 365, from 0 to 3,650.
+    ///
+    /// A cluster that was stopped for longer than its certificates last can form again within this time. 0 refuses
+    /// every expired certificate. Equal on all nodes.
+    pub expired_grace_days: Option<u64>,
     /// Settings that make this node an issuer of certificates.
     pub issuer: IssuerSection,
 }
@@ -201,6 +193,7 @@ impl Default for TlsSection {
         Self {
             name_template: SanTemplate::default().to_string(),
             renewal: Renewal::default(),
+            expired_grace_days: None,
             issuer: IssuerSection::default(),
         }
     }
@@ -227,10 +220,16 @@ pub struct RaftSection {
     /// Addresses of the other founders; this node's own address is ignored. Default: none, which makes this node the
     /// only founder.
     ///
-    /// Every founder must list the same set, one address each, unless [`FoundingSection::founders`] names the founders.
+    /// Every founder must list the same set, one address each, unless [`Self::founders`] names the founders.
     /// A node with an empty disk that reaches an existing cluster asks to join it instead. Once the cluster exists,
     /// these are only addresses to contact.
     pub peers: Vec<PeerAddr>,
+    /// Number of founders: the nodes with ids from 1 to this number found the cluster together, once all of them have
+    /// accepted; every other node joins. From 1 to 15, the same on every node.
+    ///
+    /// Entries of `peers` are then only addresses to contact, and one name may resolve to several nodes. Default: none;
+    /// the founders are this node and the nodes in `peers`, one address each.
+    pub founders: Option<u32>,
     /// Target number of voters. Default 5; 1 to 9.
     ///
     /// Caught-up learners are promoted to voters up to the target, spread across zones, keeping the number odd; the
@@ -299,6 +298,7 @@ impl Default for RaftSection {
     fn default() -> Self {
         Self {
             peers: Vec::new(),
+            founders: None,
             voter_target: None,
             voter_replace_after_ms: None,
             priority: DEFAULT_PRIORITY,
@@ -361,6 +361,8 @@ pub struct AdminSection {
     /// Allows `address` to be reachable from other machines without TLS. Anyone who can connect to it can then read the
     /// cluster, and change it with the token. Default `false`.
     pub insecure: bool,
+    /// Permissions of requests without a token or certificate. Default [`AnonymousAccess::Metrics`].
+    pub anonymous: AnonymousAccess,
 }
 
 impl Default for GossipSection {
@@ -392,6 +394,7 @@ impl Default for AdminSection {
             address: SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 9640),
             health_address: SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 9641),
             insecure: false,
+            anonymous: AnonymousAccess::default(),
         }
     }
 }

@@ -14,7 +14,7 @@ const SHAREABLE: [(&str, &str); 10] = [
     ("cluster.tls.issuer", "ca_key certificate_life_days"),
     (
         "cluster.raft",
-        "peers founders found admit voter_target voter_replace_after_ms priority priority_hold_ms replace \
+        "peers founders voter_target voter_replace_after_ms priority priority_hold_ms replace \
          election_timeout_min_ms election_timeout_max_ms heartbeat_interval_ms lease_reads auto_finalize_after_ms \
          max_snapshot_rate",
     ),

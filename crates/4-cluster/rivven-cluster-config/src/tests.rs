@@ -40,20 +40,18 @@ fn the_promised_file_is_accepted_unchanged() {
 }
 
 #[test]
-fn values_have_the_types_that_they_had_in_release_0_1_4() {
+fn a_standard_tag_sets_the_type_of_a_value() {
     for (written, zone) in [
-        ("!str 50", Some("50")),
-        ("!str 050", Some("050")),
         ("!!str 50", Some("50")),
-        ("!<!str> true", Some("true")),
-        ("&zone !str 1.0 # !int", Some("1.0")),
-        ("!binary ZWFzdA==", Some("east")),
-        ("!null ''", None),
-        ("'!str 50'", Some("!str 50")),
-        ("é !str 50", Some("é !str 50")),
+        ("!!str 050", Some("050")),
+        ("&zone !!str 1.0 # !!int", Some("1.0")),
+        ("!!binary ZWFzdA==", Some("east")),
+        ("!!null ''", None),
+        ("'!!str 50'", Some("!!str 50")),
+        ("é !!str 50", Some("é !!str 50")),
         ("0X1F", Some("0X1F")),
     ] {
-        let text = format!("# Zürich\ncluster: !map\n  zone: {written}\n  node_id: !int '7'\n");
+        let text = format!("# Zürich\ncluster: !!map\n  zone: {written}\n  node_id: !!int '7'\n");
         let config = parse(&text).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(config.zone.as_deref(), zone, "{written}");
         assert_eq!(config.node_id, 7, "{written}");
@@ -367,7 +365,7 @@ fn wrong_types_are_refused() {
         r#"
         node_id: 1 => node_id: one => 2:12 => expected a whole number | the text "one" | ^^^
         node_id: 1 => node_id: "1" => 2:12 => remove the quotes
-        node_id: 1 => node_id: !str 1 => 2:18 => the text "1"
+        node_id: 1 => node_id: !!str 1 => 2:18 => the text "1"
         node_id: 1 => node_id: -1 => 2:12 => found the number -1
         node_id: 1 => node_id: 1.5 => 2:12 => found the number 1.5
         node_id: 1 => node_id: => 2:10 => found nothing

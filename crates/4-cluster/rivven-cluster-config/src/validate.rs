@@ -57,7 +57,7 @@ const MAX_ELECTION_MS: u64 = 300_000;
 const MAX_CLIENT_CONNECTIONS: u64 = 8_000;
 
 /// Range of each number.
-const RANGES: [(&str, RangeInclusive<u64>); 22] = [
+pub(super) const RANGES: [(&str, RangeInclusive<u64>); 22] = [
     ("weight", 0..=MAX_WEIGHT as u64),
     // The maximum is the lifetime that `cert init` uses.
     ("tls.issuer.certificate_life_days", 1..=365),
@@ -225,8 +225,9 @@ impl CheckedConfig {
             provider,
             name_template,
             renewal: full.tls.renewal,
-            anonymous: full.api_access.anonymous,
+            anonymous: full.admin.anonymous,
             renewable_for: full
+                .tls
                 .expired_grace_days
                 .map_or(RENEWABLE_FOR, |days| Duration::from_hours(days * 24)),
             issuer,
@@ -423,7 +424,7 @@ fn gossip_address(ip: IpAddr, config: &ClusterConfig) -> Option<PeerAddr> {
 
 /// Rule by which a checked configuration determines the founders.
 fn founding_rule(config: &ClusterConfig) -> Rule {
-    match config.founding.founders {
+    match config.raft.founders {
         // Node 1 founds alone without contacting peers, as with an empty list and no number of founders.
         Some(1) if config.node_id == 1 && config.raft.peers.is_empty() => Rule::Peers,
         Some(founders) => Rule::Count(founders.into()),

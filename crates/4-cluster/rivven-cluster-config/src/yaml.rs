@@ -3,6 +3,5 @@
 pub(super) mod document;
 mod remedies;
 mod syntax;
-mod tags;
 mod types;
 pub(super) mod value;

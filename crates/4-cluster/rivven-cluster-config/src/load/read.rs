@@ -3,7 +3,7 @@
 use crate::{
     ClusterConfig, ConfigError, ConfigErrorKind,
     error::origin::{Origin, Origins},
-    schema::{self, Agreement, Visit},
+    schema::{self, Key, Visit},
     yaml::{
         document::{Content, Document, Entry, Node},
         value::{Mistake, PEER_ADDRESS, Value},
@@ -84,9 +84,9 @@ impl Reader {
 }
 
 impl Visit for Reader {
-    fn field<T: Value>(&mut self, key: &'static str, _: Agreement, value: &mut T) -> Result<(), ConfigError> {
-        if let Some(node) = self.take(key)? {
-            let path = self.path(key);
+    fn field<T: Value>(&mut self, key: Key, value: &mut T) -> Result<(), ConfigError> {
+        if let Some(node) = self.take(key.name)? {
+            let path = self.path(key.name);
             *value = T::read(&node).map_err(|mistake| mistaken::<T>(&path, &node, mistake))?;
             let item_prefix = format!("{path}[");
             let entry_prefix = format!("{path}.");

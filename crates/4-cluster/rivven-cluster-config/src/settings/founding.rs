@@ -1,26 +1,6 @@
-//! [`FoundingSection`]: settings that determine the founders of the cluster.
+//! [`Rule`]: how the settings determine the founders of the cluster.
 
 use serde::{Deserialize, Serialize};
-
-/// Founders of the cluster: `founders` in the section `raft`.
-///
-/// ```
-/// use rivven_cluster::ClusterConfig;
-/// let mut config = ClusterConfig::new(2);
-/// config.founding.founders = Some(3);
-/// config.validate()?;
-/// # Ok::<(), rivven_cluster::configuration::ConfigError>(())
-/// ```
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct FoundingSection {
-    /// `raft.founders`: the nodes with ids from 1 to this number found the cluster together, once all of them have
-    /// accepted; every other node joins. From 1 to 15, the same on every node.
-    ///
-    /// Entries of `raft.peers` are then only addresses to contact, and one name may resolve to several nodes. Default:
-    /// none; the founders are this node and the nodes in `raft.peers`, one address each.
-    pub founders: Option<u32>,
-}
 
 /// Rule that determines the founders of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +9,7 @@ pub enum Rule {
     Peers,
     /// The ids from 1 to this number: `raft.founders`.
     Count(u64),
-    /// The node founds no cluster, and only joins one. Only nodes of release 0.1 report this rule.
+    /// The node founds no cluster, and only joins one. Only nodes of 0.1.5 report this rule.
     Never,
 }
 

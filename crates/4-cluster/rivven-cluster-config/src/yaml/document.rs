@@ -1,12 +1,12 @@
 //! Configuration text as a tree that records the source position of every value.
 
-use std::{borrow::Cow, fmt, sync::Arc};
+use std::{fmt, sync::Arc};
 
-use encoding_rs::Encoding;
+use encoding_rs::UTF_8;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::{DuplicateKeyPolicy, Spanned};
 
-use super::{syntax, tags::with_standard_tags};
+use super::syntax;
 use crate::{
     ConfigError, ConfigErrorKind,
     error::origin::{File, Origin},
@@ -42,35 +42,32 @@ pub(crate) struct Entry {
     pub(crate) node: Node,
 }
 
-/// Decodes a file: UTF-8, or UTF-16 after a byte-order mark (YAML 1.2, section 5.2). The error describes the bad byte.
+/// Decodes a file: UTF-8, or UTF-16 after a byte-order mark (YAML 1.2, section 5.2). The error names the bad line.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
-    if let Some((encoding, mark)) = Encoding::for_bom(bytes) {
-        let text = bytes.get(mark..).unwrap_or_default();
-        let text = encoding.decode_without_bom_handling_and_without_replacement(text);
-        return text
-            .map(Cow::into_owned)
-            .ok_or_else(|| format!("it starts as {0} but is not valid {0}", encoding.name()));
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    if is_malformed {
+        let before = text.chars().take_while(|c| *c != char::REPLACEMENT_CHARACTER);
+        let line = 1 + before.filter(|c| *c == '\n').count();
+        return Err(format!(
+            "line {line} has a character that is not {}",
+            encoding.name()
+        ));
     }
-    std::str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
-        let (before, from) = bytes.split_at(error.valid_up_to());
-        let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-        let byte = from.first().copied().unwrap_or_default();
-        format!("line {line} has a character that is not UTF-8, byte {byte:#04x}")
-    })
+    Ok(text.into_owned())
 }
 
 impl Document {
     pub(crate) fn parse(text: &str, origin: &str) -> Result<Self, ConfigError> {
         let file = Arc::new(File {
             name: origin.to_owned(),
-            text: with_standard_tags(text),
+            text: text.to_owned(),
         });
         // The parser passes duplicate keys through; the reader reports them with both positions.
         let options = serde_saphyr::options! {
             duplicate_keys: DuplicateKeyPolicy::PassThrough,
             with_snippet: false,
             strict_booleans: true,
-            // `0X1F` is a text in the configurations of releases up to 0.1.4.
+            // YAML 1.2 reads `0X1F` as a text.
             lowercase_radix_prefixes_only: true,
         };
         // Templates may leave a line `---` at the end; it begins an empty document, which is skipped.

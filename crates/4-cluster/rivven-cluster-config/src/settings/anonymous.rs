@@ -1,14 +1,6 @@
-//! [`ApiAccessSection`]: settings that determine who may use the HTTP API.
+//! [`AnonymousAccess`]: the parts of the HTTP API that need no credential.
 
 use crate::yaml::value::Choice;
-
-/// Access to the HTTP API: `anonymous` in the section `admin`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ApiAccessSection {
-    /// `admin.anonymous`: permissions of requests without a token or certificate. Default [`AnonymousAccess::Metrics`].
-    pub anonymous: AnonymousAccess,
-}
 
 /// Permissions of requests without a token or certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
