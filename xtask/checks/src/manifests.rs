@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn the_node_has_no_key_of_the_authority_and_serves_no_keys_without_a_token() {
         let config = ClusterConfig::from_yaml_str(&configuration(), "rivven.yaml").unwrap();
-        assert_eq!(config.api_access.anonymous, AnonymousAccess::Metrics);
+        assert_eq!(config.admin.anonymous, AnonymousAccess::Metrics);
         assert_eq!(config.tls.issuer.ca_key, None);
         let set = object("StatefulSet");
         let pod = &set["spec"]["template"]["spec"];

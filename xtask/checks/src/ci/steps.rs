@@ -133,7 +133,7 @@ const COMPONENT_TESTS: &[Row] = &[
 const CLUSTER_TESTS: &[Row] = &[
     ("test-problems", "test --workspace --test problems"),
     ("test-cluster", "test --workspace --test cluster"),
-    ("test-streams", "test --workspace --test streams --test groups --test consumers --test states"),
+    ("test-streams", "test --workspace --test streams --test groups --test consumers --test states --test foundings"),
     ("test-admin", "test --workspace --test api --test embedded --test admission"),
     ("test-node", "test --workspace --test node"),
 ];
