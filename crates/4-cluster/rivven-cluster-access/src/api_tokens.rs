@@ -15,7 +15,7 @@ use rivven_transport::{
     identity::{Access, ApiSecret},
 };
 use rivven_transport_rpc::internal::now_s;
-use rivven_types::ClusterId;
+use rivven_types::{ClusterId, explain};
 use tokio::time::sleep;
 
 use self::{uses::DAY_S, watch::propose};
@@ -31,7 +31,6 @@ const RECHECK: Duration = Duration::from_secs(60);
 #[non_exhaustive]
 pub enum ApiTokenError {
     /// The requested life is out of range. Nothing was changed.
-    #[error("an API token lives for 1 minute to 10 years, not {asked:?}; ask for a life in between")]
     Life {
         /// Requested life.
         asked: Duration,
@@ -48,16 +47,13 @@ pub enum ApiTokenError {
     Write(#[from] WriteError),
 }
 
-impl ApiTokenError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &str {
-        match self {
-            Self::Life { .. } => "api-token-life",
-            Self::Entropy(_) => "no-entropy",
-            Self::Refused(refusal) => refusal.code(),
-            Self::Write(error) => error.code(),
-        }
+explain! {
+    impl ApiTokenError -> &str {
+        Self::Life { asked } => API_TOKEN_LIFE("an API token lives for 1 minute to 10 years, not {asked:?}")
+            remedy("ask for a life in between"),
+        Self::Entropy(error) => from(error),
+        Self::Refused(refusal) => from(refusal),
+        Self::Write(error) => from(error),
     }
 }
 

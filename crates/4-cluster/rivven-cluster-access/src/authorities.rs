@@ -9,6 +9,7 @@ use rivven_transport::{
     identity::{IdentityError, IdentityWatch, TrustUpdate},
     methods,
 };
+use rivven_types::codes;
 use serde::{Deserialize, Serialize};
 
 use crate::join_tokens::JoinTokens;
@@ -78,7 +79,7 @@ pub fn serve(router: &Router, tokens: &Arc<JoinTokens>, tasks: &TaskGroup) {
 }
 
 fn stopping() -> Rejection {
-    Rejection::new("shutting-down", "this node is stopping; ask again later")
+    Rejection::new(codes::SHUTTING_DOWN, "this node is stopping; ask again later")
 }
 
 fn of_this_node(tokens: &JoinTokens) -> MemberTrust {

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 use rivven_cluster_metadata::published::Published;
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{
-    ProblemKind, RotateError, StartError, audit::own::OwnEntries as _, catalogue::Problems, context::Context,
-    error::discard_damaged, raft_handle::RaftHandle,
+    ProblemKind, RotateError, StartError, catalogue::Problems, context::Context, error::discard_damaged,
+    raft_handle::RaftHandle,
 };
 use rivven_partition::{Liveness, NodeStatus, PartitionState};
 use rivven_raft::{Consistency, RaftNode, Role};
@@ -21,7 +21,7 @@ use rivven_transport::{
     methods,
 };
 use rivven_transport_rpc::internal::unix_ms;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, codes};
 use tokio::{
     sync::watch,
     time::{Instant, MissedTickBehavior, interval, sleep},
@@ -29,9 +29,6 @@ use tokio::{
 
 /// Code of the problem that a live member does not acknowledge the keys.
 const UNACKNOWLEDGED: ProblemKind = ProblemKind::GossipKeysUnacknowledged;
-
-/// Code of a request to a node that is not the controller.
-const NO_LEADER: &str = "no-leader";
 
 /// File of the keyring in the data directory.
 const FILE: &str = "gossip.keys";
@@ -132,7 +129,7 @@ pub fn serve(router: &Router, keys: &Arc<GossipKeys>, raft: &Arc<RaftHandle>, pu
             match raft {
                 Some(raft) => begin(&keys, &raft).await,
                 None => Err(Rejection::new(
-                    "stopping",
+                    codes::STOPPING,
                     "this node is stopping; ask another one",
                 )),
             }
@@ -324,7 +321,9 @@ pub async fn rotate(keys: &GossipKeys, raft: &RaftHandle, context: &Context) -> 
         };
         match result {
             // Either side may not know yet that another node leads.
-            Err(CallError::Rejected(refused)) if refused.code == NO_LEADER && Instant::now() < deadline => {
+            Err(CallError::Rejected(refused))
+                if refused.code == codes::NO_LEADER && Instant::now() < deadline =>
+            {
                 sleep(ASK_AGAIN_AFTER).await;
             }
             result => return Ok(result?),
@@ -355,7 +354,7 @@ async fn begin(keys: &GossipKeys, raft: &RaftHandle) -> Result<u64, Rejection> {
         .is_ok_and(|raft| raft.status().role == Role::Leader);
     if !leads {
         return Err(Rejection::new(
-            NO_LEADER,
+            codes::NO_LEADER,
             "this node is not the controller; ask again",
         ));
     }

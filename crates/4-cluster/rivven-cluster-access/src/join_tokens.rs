@@ -13,9 +13,7 @@ use std::{
 use futures_util::future::join_all;
 use rivven_cluster_client::WriteError;
 use rivven_cluster_metadata::{join_tokens::TokenCommand, published::Published};
-use rivven_cluster_runtime::{
-    ProblemKind, audit::own::OwnEntries as _, certificates, context::Context, raft_handle::RaftHandle,
-};
+use rivven_cluster_runtime::{ProblemKind, certificates, context::Context, raft_handle::RaftHandle};
 use rivven_transport::{
     CallCtx, Rejection, Router, TaskGroup,
     datagram::GossipKey,
@@ -25,7 +23,7 @@ use rivven_transport::{
     methods,
 };
 use rivven_transport_rpc::internal::unix_ms;
-use rivven_types::{NodeId, PeerAddr, internal::lock};
+use rivven_types::{NodeId, PeerAddr, explain, internal::lock};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -59,13 +57,8 @@ methods! {
 #[non_exhaustive]
 pub enum JoinTokenError {
     /// No reachable member issues certificates. Configure one as an issuer.
-    #[error(
-        "no member that can be reached issues certificates; give one of them the authority's key with \
-         `cluster.tls.issuer.ca_key`, or make certificates by hand with `rivven-node cert issue`"
-    )]
     NoIssuer,
     /// The requested lifetime is out of range.
-    #[error("a join token lives for 1 minute to 7 days, not {asked:?}; ask for a life in between")]
     Life {
         /// Requested lifetime.
         asked: Duration,
@@ -74,19 +67,11 @@ pub enum JoinTokenError {
     #[error(transparent)]
     Make(#[from] MakeTokenError),
     /// This node does not know the address at which joining nodes could reach it. Configure one.
-    #[error(
-        "this node does not know how others reach it; set `cluster.advertise_address`, or ask after a peer \
-         has connected"
-    )]
     NoAddress,
     /// The token ledger refused the token.
     #[error(transparent)]
     Refused(TokenRefusal),
     /// The cluster is not founded yet, and this node is no issuer. Before founding, only an issuer can create tokens.
-    #[error(
-        "the cluster is not founded yet ({cause}); ask the member that issues certificates itself, which can \
-         let founders join"
-    )]
     NotReady {
         /// Condition that the node waits for.
         cause: String,
@@ -96,19 +81,22 @@ pub enum JoinTokenError {
     Write(#[from] WriteError),
 }
 
-impl JoinTokenError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &str {
-        match self {
-            Self::NoIssuer => "no-issuer",
-            Self::Life { .. } => "join-token-life",
-            Self::Make(error) => error.code(),
-            Self::NoAddress => "no-address",
-            Self::Refused(refusal) => refusal.code(),
-            Self::NotReady { .. } => "not-ready",
-            Self::Write(error) => error.code(),
-        }
+explain! {
+    impl JoinTokenError -> &str {
+        Self::NoIssuer => NO_ISSUER("no member that can be reached issues certificates")
+            remedy(
+                "give one of them the authority's key with `cluster.tls.issuer.ca_key`, or make \
+                 certificates by hand with `rivven-node cert issue`",
+            ),
+        Self::Life { asked } => JOIN_TOKEN_LIFE("a join token lives for 1 minute to 7 days, not {asked:?}")
+            remedy("ask for a life in between"),
+        Self::Make(error) => from(error),
+        Self::NoAddress => NO_ADDRESS("this node does not know how others reach it")
+            remedy("set `cluster.advertise_address`, or ask after a peer has connected"),
+        Self::Refused(refusal) => from(refusal),
+        Self::NotReady { cause } => NOT_READY("the cluster is not founded yet ({cause})")
+            remedy("ask the member that issues certificates itself, which can let founders join"),
+        Self::Write(error) => from(error),
     }
 }
 

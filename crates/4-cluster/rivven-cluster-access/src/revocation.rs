@@ -11,13 +11,12 @@ use rivven_cluster_metadata::{
     published::Published,
 };
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
-use rivven_raft::{features::RIVVEN_FEATURE, keys::Refusal};
 use rivven_transport::identity::{CertificateRecord, Holder, KeyHash, NodeIdentity, Subject};
 use rivven_transport_rpc::internal::now_s;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, explain};
 use tokio::time::{Instant, sleep};
 
-use self::watch::{level, propose};
+use self::watch::propose;
 
 pub use self::watch::run;
 
@@ -32,10 +31,6 @@ const POLL: Duration = Duration::from_millis(10);
 #[non_exhaustive]
 pub enum RevokeError {
     /// The certificate belongs to a member, which would lose contact with the others. Nothing was changed.
-    #[error(
-        "node {node} is a member, and would be cut off; remove it first with `rivven-node member remove {node}`, or \
-         give it a certificate with a new key before its earlier one is revoked"
-    )]
     Member {
         /// Member that uses the certificate.
         node: NodeId,
@@ -48,15 +43,15 @@ pub enum RevokeError {
     Write(#[from] WriteError),
 }
 
-impl RevokeError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &str {
-        match self {
-            Self::Member { .. } => "member-not-removed",
-            Self::Refused(refusal) => refusal.code(),
-            Self::Write(error) => error.code(),
-        }
+explain! {
+    impl RevokeError -> &str {
+        Self::Member { node } => MEMBER_NOT_REMOVED("node {node} is a member, and would be cut off")
+            remedy(
+                "remove it first with `rivven-node member remove {node}`, or give it a certificate with a \
+                 new key before its earlier one is revoked",
+            ),
+        Self::Refused(refusal) => from(refusal),
+        Self::Write(error) => from(error),
     }
 }
 
@@ -140,26 +135,10 @@ pub async fn revoke_removed(
 /// Checks that `Cluster::revoke_removed` would succeed for `node`, for a caller that removes the node first.
 ///
 /// # Errors
-/// The list of revocations is full, or the feature level is too low.
-pub async fn check_revoke_removed(
-    raft: &RaftHandle,
-    published: &Published,
-    node: NodeId,
-) -> Result<(), RevokeError> {
-    let level = level(raft).await;
-    if level < CertificateCommand::LEVEL {
-        let message = format!(
-            "revocation needs level {} of the feature `{RIVVEN_FEATURE}`; upgrade every member, then \
-             finalise it",
-            CertificateCommand::LEVEL
-        );
-        return Err(WriteError::Refused(Refusal::new("feature-not-finalized", message)).into());
-    }
+/// The list of revocations is full.
+pub fn check_revoke_removed(published: &Published, node: NodeId) -> Result<(), RevokeError> {
     let book = published.certificates();
-    let is_new = |revoke: &Revoke| {
-        level < CertificateCommand::LEARNING_LEVEL
-            || !book.revocations.values().any(|known| known.revoked == *revoke)
-    };
+    let is_new = |revoke: &Revoke| !book.revocations.values().any(|known| known.revoked == *revoke);
     let new = of_node(node).iter().filter(|revoke| is_new(revoke)).count();
     if book.revocations.len() + new > CertificateRegistry::MAX_REVOCATIONS {
         return Err(RevokeRefusal::Full.into());

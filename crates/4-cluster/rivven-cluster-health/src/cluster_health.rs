@@ -20,7 +20,7 @@ mod users;
 
 pub use self::debug_info::{DebugInfo, NodeDebugInfo, debug_info, serve_config};
 pub use self::types::{
-    ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, NodeHealth, PartitionHealth,
+    ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, NodeHealth, PartitionHealth,
 };
 pub(crate) use self::{
     credentials::Credentials,

@@ -6,13 +6,12 @@
 
 pub mod cluster_health;
 pub mod doctor;
-mod earlier_release;
 pub mod monitor;
 pub mod node_health;
 
 pub use cluster_health::{
-    ClusterHealth, DebugInfo, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, NodeDebugInfo,
-    NodeHealth, PartitionHealth,
+    ClusterHealth, DebugInfo, FailureLimit, FailureTolerance, HealthFinding, NodeDebugInfo, NodeHealth,
+    PartitionHealth,
 };
 pub use doctor::Diagnosis;
 pub use monitor::{

@@ -283,10 +283,10 @@ impl Monitor {
 }
 
 /// Logs the problems that appeared or disappeared since the codes in `reported`.
-fn log_changes(facts: &Facts, reported: &mut BTreeSet<&'static str>) {
+fn log_changes(facts: &Facts, reported: &mut BTreeSet<String>) {
     let node_id = facts.node;
     let problems = node_health::problems(facts);
-    for Problem { code, message } in &problems {
+    for Problem { code, message, .. } in &problems {
         if reported.contains(code) {
             continue;
         }
@@ -304,7 +304,7 @@ fn log_changes(facts: &Facts, reported: &mut BTreeSet<&'static str>) {
             tracing::warn!(node_id, code, problem = message, "a problem needs attention");
         }
     }
-    let codes = problems.iter().map(|problem| problem.code).collect();
+    let codes = problems.into_iter().map(|problem| problem.code).collect();
     for code in reported.difference(&codes) {
         tracing::info!(node_id, code, "a problem is resolved");
     }

@@ -12,7 +12,7 @@ use futures_util::future::{join_all, select_all};
 use rivven_cluster_runtime::members::MAX_CALLING_MEMBERS;
 use rivven_raft::RaftStatus;
 use rivven_transport::{CallCtx, CallError, Method, Router, Transport, methods};
-use rivven_transport_rpc::internal::{TransportParts as _, unix_ms};
+use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::{NodeId, internal::lock};
 use tokio::time::{Instant, sleep_until};
 
@@ -343,22 +343,13 @@ async fn ask(
     size: CallSize,
     clocks: &Mutex<Clocks>,
 ) -> Result<Option<i64>, String> {
-    let mut asked = unix_ms();
+    let asked = unix_ms();
     let limit = transport.answer_timeout(member, ASK_TIMEOUT);
-    let mut answer = None;
-    if size == CallSize::FullPacket {
+    let (answer, _took) = if size == CallSize::FullPacket {
         let padding = Bytes::from_static(&PADDING);
-        let (padded, _took) = call_repeatedly::<PaddedClock>(transport, member, &padding, limit).await;
-        // Earlier releases know only the small call.
-        answer = Some(padded).filter(|answer| !matches!(answer, Err(CallError::Rejected(_))));
-    }
-    let answer = match answer {
-        Some(answer) => answer,
-        None => {
-            asked = unix_ms();
-            let (answer, _took) = call_repeatedly::<Clock>(transport, member, &(), limit).await;
-            answer
-        }
+        call_repeatedly::<PaddedClock>(transport, member, &padding, limit).await
+    } else {
+        call_repeatedly::<Clock>(transport, member, &(), limit).await
     };
     match answer {
         Ok(theirs) => {
@@ -367,7 +358,7 @@ async fn ask(
             let ours = asked.midpoint(unix_ms());
             Ok(Some(ours.cast_signed().saturating_sub(theirs.cast_signed())))
         }
-        // A refusal proves that the member is alive: earlier releases do not know the call.
+        // A refusal proves that the member is alive. It may be starting.
         Err(CallError::Rejected(_)) => Ok(None),
         // Only the cause: the problem text already says that the member is silent.
         Err(CallError::Unreachable { cause, .. }) => Err(cause),

@@ -18,7 +18,6 @@ use rivven_cluster_metadata::machine::ClusterState;
 use rivven_cluster_runtime::{ProblemKind, context::Context};
 use rivven_raft::RaftNode;
 use rivven_transport::{CallCtx, PeerStatus, methods};
-use rivven_transport_rpc::internal::TransportParts as _;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};

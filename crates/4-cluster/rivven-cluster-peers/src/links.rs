@@ -7,8 +7,8 @@ use futures_util::future::join_all;
 use rivven_cluster_metadata::published::Published;
 use rivven_cluster_runtime::members::MAX_CALLING_MEMBERS;
 use rivven_partition::{NodeStatus, Start};
-use rivven_transport::{CallCtx, CallError, PeerStatus, Rejection, Router, methods};
-use rivven_types::NodeId;
+use rivven_transport::{CallCtx, PeerStatus, Rejection, Router, methods};
+use rivven_types::{NodeId, codes};
 
 use crate::{
     distance::{self, AskDistance},
@@ -35,8 +35,8 @@ pub(crate) fn serve(router: &Router, peers: &Arc<Peers>) {
     router.register::<CountLinks, _, _>(move |_caller, ()| {
         let peers = peers.upgrade();
         async move {
-            let peers =
-                peers.ok_or_else(|| Rejection::new("stopped", "this node has stopped; ask another one"))?;
+            let peers = peers
+                .ok_or_else(|| Rejection::new(codes::STOPPED, "this node has stopped; ask another one"))?;
             Ok::<_, Rejection>(count_links(&peers).await)
         }
     });
@@ -57,20 +57,16 @@ pub(crate) async fn best_first(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId
 pub(crate) async fn better_connected(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId> {
     let local = peers.context.local.node;
     let time_limit = count_timeout(&peers.published);
-    ranked(peers, voters, Some(local), time_limit, |links, own| links > own).await
+    ranked(peers, voters, local, time_limit, |links, own| links > own).await
 }
 
-/// Returns the `voters` that are connected to at least as many nodes as `leader`, the best connected first. Voters of
-/// earlier releases cannot count their connections, and are always included.
+/// Returns the `voters` that are connected to at least as many nodes as `leader`, the best connected first.
 pub(crate) async fn as_well_connected(peers: &Peers, leader: NodeId, voters: Vec<NodeId>) -> Vec<NodeId> {
     if voters.is_empty() {
         return voters;
     }
     let time_limit = count_timeout(&peers.published);
-    ranked(peers, voters, Some(leader), time_limit, |links, own| {
-        links.is_none() || links >= own
-    })
-    .await
+    ranked(peers, voters, leader, time_limit, |links, own| links >= own).await
 }
 
 /// Returns the `voters` whose round trip to a quorum is well below the maximum that the election timeout allows. The
@@ -98,32 +94,26 @@ pub(crate) async fn near_a_quorum(peers: &Peers, voters: Vec<NodeId>) -> Vec<Nod
 async fn ranked(
     peers: &Peers,
     voters: Vec<NodeId>,
-    leader: Option<NodeId>,
+    leader: NodeId,
     time_limit: Duration,
-    qualify: fn(Option<u64>, Option<u64>) -> bool,
+    qualify: fn(u64, u64) -> bool,
 ) -> Vec<NodeId> {
     let ask = |voter| async move { (voter, links_of(peers, voter, time_limit).await) };
-    let own = async { links_of(peers, leader?, time_limit).await };
+    let own = links_of(peers, leader, time_limit);
     let (own, mut others) = tokio::join!(own, join_all(voters.into_iter().map(ask)));
     others.retain(|&(_, links)| qualify(links, own));
-    // Put the best connected voters first, then the voters whose release is too old to count connections, and last the
-    // voters that do not answer.
-    others.sort_unstable_by_key(|&(voter, links)| (links == Some(0), Reverse(links), voter));
+    others.sort_unstable_by_key(|&(voter, links)| (Reverse(links), voter));
     others.into_iter().map(|(voter, _)| voter).collect()
 }
 
-/// Number of nodes that `node` is connected to. Returns 0 if `node` does not answer, and `None` if its release cannot
-/// count connections.
-async fn links_of(peers: &Peers, node: NodeId, time_limit: Duration) -> Option<u64> {
+/// Number of nodes that `node` is connected to. Returns 0 if `node` does not answer.
+async fn links_of(peers: &Peers, node: NodeId, time_limit: Duration) -> u64 {
     if node == peers.context.local.node {
-        return Some(count_links(peers).await);
+        return count_links(peers).await;
     }
     let transport = &peers.context.transport;
     let ctx = CallCtx::timeout(transport.answer_timeout(node, time_limit));
-    match transport.call::<CountLinks>(node, &(), ctx).await {
-        Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => None,
-        links => Some(links.unwrap_or(0)),
-    }
+    transport.call::<CountLinks>(node, &(), ctx).await.unwrap_or(0)
 }
 
 async fn count_links(peers: &Peers) -> u64 {

@@ -11,7 +11,6 @@ use rivven_cluster_metadata::machine::ClusterState;
 use rivven_cluster_runtime::{ProblemKind, founding::Founders};
 use rivven_raft::RaftNode;
 use rivven_transport::{Router, TaskGroup, Transport};
-use rivven_transport_rpc::internal::TransportParts as _;
 use tokio::time::{Instant, sleep_until};
 
 use crate::{bandwidth, condition::SAMPLE_INTERVAL};

@@ -9,12 +9,9 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use rivven_cluster_metadata::{machine::ClusterState, published::Published};
-use rivven_raft::{
-    Consistency, RaftNode, Role,
-    internal::{ClusterHooks as _, Records},
-};
+use rivven_raft::{Consistency, RaftNode, Role, internal::Records};
 use rivven_transport::Rejection;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, codes};
 
 use crate::{ProblemKind, context::Context, founding::Founders, raft_handle::RaftHandle};
 
@@ -77,7 +74,7 @@ pub(crate) async fn check_named(
 ) -> Result<(), Rejection> {
     let unknown = |cause: String| {
         let message = format!("it is not known yet whether an operator has named node {node}: {cause}");
-        Rejection::new("no-leader", message)
+        Rejection::new(codes::NO_LEADER, message)
     };
     let raft = raft.running().map_err(unknown)?;
     if raft.requires_names().await || implied_names(raft, founders).await.contains(&node) {

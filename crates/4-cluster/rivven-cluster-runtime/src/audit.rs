@@ -6,7 +6,7 @@
 mod commands;
 mod entry;
 mod file;
-pub mod own;
+mod own;
 mod refusals;
 mod writer;
 

@@ -14,14 +14,13 @@ use rivven_raft::{
 };
 use rivven_transport::{CallCtx, CallError, Transport, random_bytes};
 use rivven_transport_rpc::internal::unix_ms;
-use rivven_types::{NodeId, internal::Backoff};
+use rivven_types::{Explain as _, NodeId, codes, internal::Backoff};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::{
     AuditEntry, AuditOutcome, Problem, ProblemKind,
     admission::record_names,
-    audit::own::OwnEntries as _,
     context::Context,
     founding::{
         AskPermit, Compare, Founder, Founders, Founding, FoundingId, Introduce, Propose, Report, View,
@@ -34,7 +33,7 @@ use crate::{
 };
 
 pub use self::{
-    hosting::{HostParts, Hosting, Locate},
+    hosting::{HostParts, Locate},
     joining::announce,
     starter::RaftStarter,
 };
@@ -64,7 +63,7 @@ pub async fn run(starter: Arc<RaftStarter>) {
         Some(node) => node.clone(),
         None => match starter.start(&founding).await {
             Ok(node) => node,
-            Err(error) => return problems.note_error(error.code(), &error),
+            Err(error) => return problems.note_error(&error),
         },
     };
     if !founding.is_led_by(local) || raft.is_initialized() {
@@ -84,7 +83,7 @@ pub async fn run(starter: Arc<RaftStarter>) {
             record_names(&node, &context.founders).await;
         }
         Err(InitializeError::AlreadyInitialized) => {}
-        Err(error) => problems.note_error(error.code(), &error),
+        Err(error) => problems.note_error(&error),
     }
 }
 
@@ -230,15 +229,11 @@ async fn query(
         let permit = transport.call::<AskPermit>(node, &(), CallCtx::timeout(CALL_TIMEOUT));
         let (view, report, permit) = tokio::join!(introduced, report, permit);
         let permit = match permit {
-            Err(error) if error.code() == "unknown-method" => PermitState::Usable,
+            Err(error) if error.code() == codes::UNKNOWN_METHOD => PermitState::Usable,
             permit => permit.ok()?,
         };
-        let report = match report {
-            Ok(report) => report,
-            Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => None,
-            // A view without its report could hide a conflict between the two nodes.
-            Err(_) => return None,
-        };
+        // A view without its report could hide a conflict between the two nodes.
+        let report = report.ok()?;
         let instance = transport.peer(node)?.instance;
         let view = view?;
         Some((
@@ -265,7 +260,7 @@ async fn found(context: &Context, others: BTreeMap<NodeId, Founder>) -> Option<A
     let random = match random_bytes() {
         Ok(random) => random,
         Err(error) => {
-            founders.note(NOBODY, Some(Problem::of_error(error.code(), error.to_string())));
+            founders.note(NOBODY, Some(error.explain().into()));
             return None;
         }
     };
@@ -347,8 +342,8 @@ fn needs_operator(error: &CallError) -> Option<Problem> {
     let CallError::Rejected(rejection) = error else {
         return None;
     };
-    let errors = ["data-file-unusable", "not-lowest"];
-    let problems = ProblemKind::ALL.iter().map(|kind| kind.code());
-    let code = problems.chain(errors).find(|code| *code == rejection.code)?;
-    Some(Problem::of_error(code, rejection.message.clone()))
+    let errors = [codes::DATA_FILE_UNUSABLE, codes::NOT_LOWEST];
+    let is_lasting = errors.iter().any(|code| *code == rejection.code);
+    let is_problem = ProblemKind::from_code(&rejection.code).is_some();
+    (is_lasting || is_problem).then(|| rejection.explain().into())
 }

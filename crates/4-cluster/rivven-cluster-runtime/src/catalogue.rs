@@ -1,35 +1,26 @@
 //! Catalogue of problems: everything that a node or the health of a cluster can report.
 //!
 //! [`ProblemKind`] lists the entries. An entry decides the state that a problem causes, the command that resolves it,
-//! its weight in the verdict, and the other problems that it explains. `cargo xtask tidy` checks that each entry has a
-//! row in `docs/errors.md`, and a test that provokes it and follows its remedy.
+//! its weight in the verdict, and the other problems that it explains. A service adds its own as
+//! constants of [`FindingKind`].
 
 pub(super) mod action;
 mod entries;
-mod entry;
+mod health_state;
+mod kind;
 pub(super) mod problem;
 pub(super) mod problems;
 
+use rivven_types::codes;
 pub use rivven_types::internal::shell_quoted;
 
-pub(crate) use self::entry::Impairs;
-pub use self::{entries::ProblemKind, entry::HealthState};
+pub use self::{
+    entries::ProblemKind,
+    health_state::HealthState,
+    kind::{FindingCommand, FindingKind, Impairs, Relations},
+    problems::Problems,
+};
 use crate::{Action, ActionKind, Problem};
-
-pub use self::entry::Command;
-pub use self::problems::Problems;
-
-/// Problems that follow from any problem that impairs a node. Each can also follow from those before it.
-const SYMPTOMS: [ProblemKind; 8] = [
-    ProblemKind::FollowerStalled,
-    ProblemKind::FollowerBehind,
-    ProblemKind::LeaderStalled,
-    ProblemKind::Election,
-    ProblemKind::PartitionsLeaderless,
-    ProblemKind::PartitionsBelowMinimum,
-    ProblemKind::PartitionsUnderReplicated,
-    ProblemKind::NodeNotReady,
-];
 
 impl ProblemKind {
     /// Entry with this code. `None` for a code of a later release, and for that of an error which a node reports as a
@@ -37,7 +28,7 @@ impl ProblemKind {
     #[must_use]
     pub fn from_code(code: &str) -> Option<Self> {
         // The partition map refuses another data directory with a code of its own.
-        let code = if code == "instance-mismatch" {
+        let code = if code == codes::INSTANCE_MISMATCH {
             Self::InstanceDiffers.code()
         } else {
             code
@@ -66,7 +57,7 @@ impl ProblemKind {
     /// Cause in general terms. The message of a problem names the nodes, files and figures.
     #[must_use]
     pub const fn cause(self) -> &'static str {
-        self.entry().cause.trim_ascii_start()
+        self.entry().cause
     }
 
     /// Remedy in general terms.
@@ -78,10 +69,7 @@ impl ProblemKind {
     /// Whether `other` needs no remedy of its own if the same node has this problem.
     #[doc(hidden)]
     pub fn explains(self, other: Self) -> bool {
-        let position = |kind| SYMPTOMS.iter().position(|symptom| *symptom == kind);
-        let entry = self.entry();
-        entry.explains.contains(&other)
-            || (entry.impairs != Impairs::Nothing && position(self) < position(other))
+        Relations::of(self).explains(&Relations::of(other))
     }
 }
 
@@ -89,38 +77,47 @@ impl ProblemKind {
 pub fn actions_of(code: &str) -> Vec<Action> {
     use ActionKind::{Recover, ResetDataDir, Restart, RestoreBackup, UseOwnDataDir};
 
-    let (first, last_resorts): (&[ActionKind], &[ActionKind]) = match (ProblemKind::from_code(code), code) {
-        (Some(kind), _) => (kind.entry().actions, kind.entry().last_resorts),
-        (None, "foreign-founding") => (&[UseOwnDataDir], &[]),
+    if let Some(kind) = ProblemKind::from_code(code) {
+        return kind.entry().steps();
+    }
+    let (actions, last_resorts): (&'static [ActionKind], &'static [ActionKind]) = match codes::find(code) {
+        Some(codes::FOREIGN_FOUNDING) => (&[UseOwnDataDir], &[]),
         // After the reset, `instance-differs` advises to replace the member.
-        (
-            None,
-            "data-dir-foreign-cluster"
-            | "data-dir-foreign-node"
-            | "data-dir-identity-damaged"
-            | "data-dir-identity-missing"
-            | "data-file-unusable"
-            | "log-foreign"
-            | "log-other-format",
+        Some(
+            codes::DATA_DIR_FOREIGN_CLUSTER
+            | codes::DATA_DIR_FOREIGN_NODE
+            | codes::DATA_DIR_IDENTITY_DAMAGED
+            | codes::DATA_DIR_IDENTITY_MISSING
+            | codes::DATA_FILE_UNUSABLE
+            | codes::LOG_FOREIGN
+            | codes::LOG_OTHER_FORMAT,
         ) => (&[UseOwnDataDir, ResetDataDir], &[]),
-        (None, "log-damaged" | "log-missing") => (&[ResetDataDir], &[Recover, RestoreBackup]),
-        (None, "log-io") => (&[Restart], &[]),
-        (None, _) => (&[], &[]),
+        Some(codes::LOG_DAMAGED | codes::LOG_MISSING) => (&[ResetDataDir], &[Recover, RestoreBackup]),
+        Some(codes::LOG_IO) => (&[Restart], &[]),
+        _ => (&[], &[]),
     };
-    let first = first.iter().map(|kind| Action::new(*kind));
-    let last_resorts = last_resorts
-        .iter()
-        .map(|kind| Action::new(*kind).as_last_resort());
-    first.chain(last_resorts).collect()
+    FindingKind {
+        actions,
+        last_resorts,
+        ..FindingKind::DEFAULT
+    }
+    .steps()
+}
+
+/// Kind with this code, among those of the cluster and then those `of_services`.
+pub fn kind_of(code: &str, of_services: &[FindingKind]) -> Option<FindingKind> {
+    let of_cluster = ProblemKind::from_code(code).map(ProblemKind::entry);
+    of_cluster.or_else(|| of_services.iter().find(|kind| kind.code == code).copied())
 }
 
 /// Keeps those of a node's problems that no other one explains.
-pub(crate) fn root_causes(mut problems: Vec<Problem>) -> Vec<Problem> {
+pub(crate) fn root_causes(mut problems: Vec<Problem>, of_services: &[FindingKind]) -> Vec<Problem> {
+    let relations = |problem: &Problem| kind_of(&problem.code, of_services).map(Relations::of);
+    let mut causes: Vec<Relations> = problems.iter().filter_map(relations).collect();
     // A lost quorum concerns other nodes, and the problems that it explains say why each of them is missing.
-    let own = problems.iter().filter_map(Problem::kind);
-    let own: Vec<ProblemKind> = own.filter(|kind| *kind != ProblemKind::NoQuorum).collect();
-    let is_explained = |kind| own.iter().any(|cause| cause.explains(kind));
-    problems.retain(|problem| !problem.kind().is_some_and(is_explained));
+    causes.retain(|cause| cause.code != ProblemKind::NoQuorum.code());
+    let is_explained = |effect: Relations| causes.iter().any(|cause| cause.explains(&effect));
+    problems.retain(|problem| !relations(problem).is_some_and(is_explained));
     problems
 }
 
@@ -173,7 +170,7 @@ mod tests {
         ] {
             let problems = |kinds: &[ProblemKind]| kinds.iter().map(|kind| Problem::new(*kind, "")).collect();
             let reported: Vec<Problem> = problems(reported);
-            assert_eq!(root_causes(problems(raised)), reported);
+            assert_eq!(root_causes(problems(raised), &[]), reported);
         }
     }
 }

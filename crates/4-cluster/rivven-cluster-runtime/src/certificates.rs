@@ -5,7 +5,6 @@ use std::{path::Path, time::Duration};
 use rivven_cluster_config::{Renewal, validate::CheckedConfig};
 use rivven_transport::{
     identity::{IdentityError, IdentityWatch, NodeIdentity, clock_says, create_own},
-    internal::IdentityDetails as _,
     issuer::Issuer,
 };
 use rivven_transport_rpc::internal::unix_ms;

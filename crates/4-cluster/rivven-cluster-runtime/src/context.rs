@@ -14,14 +14,12 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use self::services::States;
-pub use self::services::{Reports, Services};
+pub use self::services::{BackupStates, Reports, Services};
 use rivven_cluster_config::validate::CheckedConfig;
 use rivven_partition::Start;
 use rivven_raft::RaftStatus;
 use rivven_swim::SwimNode;
 use rivven_transport::{CallError, Lifecycle, LocalIdentity, Router, Transport, identity::IdentityWatch};
-use rivven_transport_rpc::internal::TransportParts as _;
 use rivven_types::{NodeId, PeerAddr, internal::lock};
 use tokio::{sync::watch, time::Sleep};
 
@@ -172,7 +170,7 @@ impl Context {
         if let Some((raft, is_fenced)) = raft {
             status = status.with_raft(raft, is_fenced);
         }
-        status.problems = root_causes(status.problems);
+        status.problems = root_causes(status.problems, &services.kinds);
         status
     }
 

@@ -11,7 +11,7 @@ use rivven_cluster_config::ConfigError;
 use rivven_transport::{
     EntropyError, datagram::GossipKeyError, gossip_keys::KeyFileError, identity::IdentityError,
 };
-use rivven_types::{ClusterId, NodeId};
+use rivven_types::{ClusterId, NodeId, explain};
 
 pub use self::damaged_file::discard_damaged;
 use crate::{Action, catalogue::actions_of};
@@ -28,10 +28,6 @@ pub enum StartError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The certificate names another node than the configuration. Correct one of them.
-    #[error(
-        "the certificate in {} is that of node {certificate}, but `cluster.node_id` is {configured}; correct \
-         node_id, or use the directory `node-{configured}` that `rivven-node cert init` made", tls_dir.display()
-    )]
     NodeIdMismatch {
         /// Directory of the certificate.
         tls_dir: PathBuf,
@@ -56,7 +52,6 @@ pub enum StartError {
     #[error(transparent)]
     QuicKeys(#[from] rivven_transport::QuicKeysError),
     /// `founding.json` cannot be read or written, or is damaged.
-    #[error("cannot use {}: {cause}; restore it from a backup, or correct its permissions. If it is lost, run `rivven-node reset --data-dir DIR`, which keeps the records, and `rivven-node member replace`", path.display())]
     File {
         /// Path of the file.
         path: PathBuf,
@@ -65,7 +60,6 @@ pub enum StartError {
     },
     /// The disk is full. Free some space and start again. Another directory is no remedy, since this one holds the
     /// node's votes.
-    #[error("the disk is full, {} cannot be written; make room there, then start the node again. If `df -h` shows free space, check `df -i` and quotas", path.display())]
     DiskFull {
         /// File that could not be written.
         path: PathBuf,
@@ -73,9 +67,6 @@ pub enum StartError {
         cause: io::Error,
     },
     /// `founding.json` belongs to another cluster or node: the directory mixes files of two nodes.
-    #[error(
-        "{} was written by node {node} of cluster {cluster}; restore this node's own directory", path.display()
-    )]
     ForeignFounding {
         /// Path of the file.
         path: PathBuf,
@@ -85,13 +76,11 @@ pub enum StartError {
         node: NodeId,
     },
     /// The storage of the data plane belongs to another node. Give this node its own.
-    #[error("{message}")]
     ForeignStore {
         /// Both identities, and the remedy.
         message: String,
     },
     /// The states of `rivven-state` are not declared correctly. Correct the program.
-    #[error("{message}")]
     InvalidState {
         /// Cause and remedy.
         message: String,
@@ -106,7 +95,6 @@ pub enum StartError {
     #[error(transparent)]
     Gossip(#[from] rivven_swim::StartError),
     /// A [`Service`](crate::Service) cannot be added. Correct the program.
-    #[error("{message}")]
     InvalidService {
         /// Cause and remedy.
         message: String,
@@ -121,30 +109,6 @@ impl StartError {
             return Self::DiskFull { path, cause };
         }
         Self::File { path, cause }
-    }
-
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &'static str {
-        match self {
-            Self::Config(error) => error.code(),
-            Self::Identity(error) => error.code(),
-            Self::NodeIdMismatch { .. } => "node-id-mismatch",
-            Self::GossipKey(error) => error.code(),
-            Self::GossipKeys(error) => error.code(),
-            Self::Entropy(error) => error.code(),
-            Self::DataDir(error) => error.code(),
-            Self::QuicKeys(error) => error.code(),
-            Self::File { .. } => "data-file-unusable",
-            Self::DiskFull { .. } => "disk-full",
-            Self::ForeignFounding { .. } => "foreign-founding",
-            Self::ForeignStore { .. } => "foreign-store",
-            Self::InvalidState { .. } => "state-invalid",
-            Self::InvalidService { .. } => "service-invalid",
-            Self::Transport(error) => error.code(),
-            Self::Raft(error) => error.code(),
-            Self::Gossip(error) => error.code(),
-        }
     }
 
     /// Steps of the remedy as data, for this node. Empty if a person has to decide.
@@ -166,12 +130,51 @@ impl StartError {
     }
 }
 
+explain! {
+    impl StartError -> &'static str {
+        Self::Config(error) => from(error),
+        Self::Identity(error) => from(error),
+        Self::NodeIdMismatch { tls_dir, certificate, configured } => NODE_ID_MISMATCH(
+                "the certificate in {} is that of node {certificate}, but `cluster.node_id` is \
+                 {configured}",
+                tls_dir.display(),
+            )
+            remedy(
+                "correct node_id, or use the directory `node-{configured}` that `rivven-node cert init` \
+                 made",
+            ),
+        Self::GossipKey(error) => from(error),
+        Self::GossipKeys(error) => from(error),
+        Self::Entropy(error) => from(error),
+        Self::DataDir(error) => from(error),
+        Self::QuicKeys(error) => from(error),
+        Self::File { path, cause } => DATA_FILE_UNUSABLE("cannot use {}: {cause}", path.display())
+            remedy(
+                "restore it from a backup, or correct its permissions. If it is lost, run `rivven-node \
+                 reset --data-dir DIR`, which keeps the records, and `rivven-node member replace`",
+            ),
+        Self::DiskFull { path, .. } => DISK_FULL("the disk is full, {} cannot be written", path.display())
+            remedy(
+                "make room there, then start the node again. If `df -h` shows free space, check `df -i` \
+                 and quotas",
+            ),
+        Self::ForeignFounding { path, cluster, node } =>
+            FOREIGN_FOUNDING("{} was written by node {node} of cluster {cluster}", path.display())
+            remedy("restore this node's own directory"),
+        Self::ForeignStore { message } => FOREIGN_STORE("{message}"),
+        Self::InvalidState { message } => STATE_INVALID("{message}"),
+        Self::Transport(error) => from(error),
+        Self::Raft(error) => from(error),
+        Self::Gossip(error) => from(error),
+        Self::InvalidService { message } => SERVICE_INVALID("{message}"),
+    }
+}
+
 /// Failure to transfer Raft leadership. The group keeps its leader or elects one in any case.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransferError {
     /// The cluster is not founded yet.
-    #[error("this node cannot transfer leadership: {cause}")]
     NotReady {
         /// Condition that the node waits for.
         cause: String,
@@ -181,14 +184,10 @@ pub enum TransferError {
     Raft(#[from] rivven_raft::membership::TransferError),
 }
 
-impl TransferError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::NotReady { .. } => "not-ready",
-            Self::Raft(error) => error.code(),
-        }
+explain! {
+    impl TransferError -> &'static str {
+        Self::NotReady { cause } => NOT_READY("this node cannot transfer leadership: {cause}"),
+        Self::Raft(error) => from(error),
     }
 }
 
@@ -197,24 +196,18 @@ impl TransferError {
 #[non_exhaustive]
 pub enum RotateError {
     /// The cluster is not founded yet, or has no leader. Not done; try again.
-    #[error("the gossip keys cannot be rotated: {cause}")]
     NotReady {
         /// Cause.
         cause: String,
     },
     /// The controller was not reached, or did not start in time. It may still start: a repeated request creates one
     /// more key, which is harmless.
-    #[error("the controller has not started to rotate the gossip keys: {0}")]
     Controller(#[from] rivven_transport::CallError),
 }
 
-impl RotateError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &str {
-        match self {
-            Self::NotReady { .. } => "not-ready",
-            Self::Controller(error) => error.code(),
-        }
+explain! {
+    impl RotateError -> &str {
+        Self::NotReady { cause } => NOT_READY("the gossip keys cannot be rotated: {cause}"),
+        Self::Controller(error) => from(error, "the controller has not started to rotate the gossip keys: "),
     }
 }

@@ -70,8 +70,8 @@ impl FoundingId {
         Self(InstanceId::from_random(random))
     }
 
-    /// Id of a founding at `unix_ms`: a UUID of version 8 that ends with the time. Earlier releases store and forward
-    /// it like any other, so all members agree on the age.
+    /// Id of a founding at `unix_ms`: a UUID of version 8 that ends with the time, so that all
+    /// members agree on the age.
     pub(crate) fn at(unix_ms: u64, random: [u8; 16]) -> Self {
         let bits = u128::from_be_bytes(Self::from_random(random).0.to_bytes());
         let kept = bits & !(0xf << VERSION_SHIFT) & !TIME_MASK;
@@ -208,8 +208,8 @@ methods! {
     pub(crate) Introduce = 0x0201, "cluster.introduce", Control, MAX_MESSAGE => MAX_MESSAGE, View => View;
     /// Call that asks a founder to accept a founding durably.
     pub(crate) Propose = 0x0202, "cluster.found", Control, MAX_MESSAGE => 0, Founding => ();
-    /// Call that requests a [`Report`]. Nodes of earlier releases do not know it; only their [`View`] counts.
+    /// Call that requests a [`Report`].
     pub(crate) Compare = 0x0205, "cluster.compare-founders", Control, 0 => MAX_MESSAGE, () => Option<Report>;
-    /// Call that requests a [`PermitState`]. Nodes of release 0.1 do not know it, and need no permit.
+    /// Call that requests a [`PermitState`]. Nodes of 0.1.5 do not know it, and need no permit.
     pub(crate) AskPermit = 0x0248, "cluster.permit", Control, 0 => 16, () => PermitState;
 }

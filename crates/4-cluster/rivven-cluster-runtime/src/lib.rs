@@ -22,17 +22,18 @@ pub mod status;
 
 pub use audit::{AuditEntry, AuditLog, AuditOutcome};
 pub use backup::{
-    request::BackupError,
+    request::{BackupError, BackupOptions},
     series::BackupSeries,
     volume::{BackupVolume, VolumeError},
 };
 pub use catalogue::{
-    HealthState, ProblemKind,
+    FindingCommand, FindingKind, HealthState, Impairs, ProblemKind,
     action::{Action, ActionKind},
     actions_of,
     problem::Problem,
     shell_quoted,
 };
+pub use context::BackupStates;
 pub use context::service::{BackupPart, Service, ServiceBudget, ServiceFuture, ServiceNode};
 pub use error::{RotateError, StartError, TransferError};
 pub use members::{Member, Members, changes::MembershipError};

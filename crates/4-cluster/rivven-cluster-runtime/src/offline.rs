@@ -11,7 +11,7 @@ use rivven_cluster_metadata::machine::ClusterState;
 use rivven_raft::{
     NodeDir,
     keys::KvStore,
-    recovery::{BackupReport, BackupSignature, DirCheck, RecoveryPlan, Refounding, verify_backup},
+    recovery::{BackupReport, BackupSignature, DirCheck, RecoveryPlan, Refounding, Trust},
     storage::PartialDir,
 };
 use rivven_transport::{
@@ -20,7 +20,7 @@ use rivven_transport::{
     random_bytes,
 };
 use rivven_transport_rpc::internal::unix_ms;
-use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
+use rivven_types::{ClusterId, Explain as _, InstanceId, NodeId, PeerAddr, explain};
 
 use crate::{
     AuditLog, StartError, certificates,
@@ -46,54 +46,48 @@ pub enum OfflineError {
     #[error(transparent)]
     Raft(#[from] rivven_raft::recovery::OfflineError),
     /// The authority to check a backup with cannot be read. Name the `ca.pem` of the cluster that the backup is from.
-    #[error(
-        "cannot read the authority that the backup is to be checked with: {cause}; give `--ca` with the ca.pem of the \
-         cluster that made the backup: it lies beside ca.key, and in the TLS directory of every node and operator"
-    )]
     NoAuthority {
         /// Reason why it cannot be read.
         cause: String,
     },
     /// The certificates are inside the data directory that is to be created. Move them elsewhere.
-    #[error(
-        "the certificates are looked for in {}, inside the data directory that is to be made; name another place with \
-         `--tls-dir`, and copy them there afterwards", path.display()
-    )]
     TlsInside {
         /// TLS directory.
         path: PathBuf,
     },
     /// The certificates for a restore in place belong to another cluster than the backup.
-    #[error(
-        "the backup is of cluster {of_backup}, and the certificates are of cluster {of_certificates}; give the node its \
-         earlier certificates, or leave out --keep-certificates to make a new cluster"
-    )]
     OtherCluster {
         /// Cluster of the backup.
         of_backup: ClusterId,
         /// Cluster of the certificates.
         of_certificates: ClusterId,
     },
-    /// No longer returned: a restored node learns its address from the first node that joins it.
-    #[error(
-        "the configuration does not say how other nodes reach this one; set `cluster.advertise_address`, or an address \
-         of this machine as `cluster.bind_address`"
-    )]
-    NoAddress,
 }
 
-impl OfflineError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &'static str {
-        match self {
-            Self::Setup(error) => error.code(),
-            Self::Raft(error) => error.code(),
-            Self::NoAuthority { .. } => "backup-authority-unusable",
-            Self::TlsInside { .. } => "restore-tls-inside",
-            Self::OtherCluster { .. } => "restore-other-cluster",
-            Self::NoAddress => "no-address",
-        }
+explain! {
+    impl OfflineError -> &'static str {
+        Self::Setup(error) => from(error),
+        Self::Raft(error) => from(error),
+        Self::NoAuthority { cause } => BACKUP_AUTHORITY_UNUSABLE(
+                "cannot read the authority that the backup is to be checked with: {cause}",
+            )
+            remedy(
+                "give `--ca` with the ca.pem of the cluster that made the backup: it lies beside ca.key, \
+                 and in the TLS directory of every node and operator",
+            ),
+        Self::TlsInside { path } => RESTORE_TLS_INSIDE(
+                "the certificates are looked for in {}, inside the data directory that is to be made",
+                path.display(),
+            )
+            remedy("name another place with `--tls-dir`, and copy them there afterwards"),
+        Self::OtherCluster { of_backup, of_certificates } => RESTORE_OTHER_CLUSTER(
+                "the backup is of cluster {of_backup}, and the certificates are of cluster \
+                 {of_certificates}",
+            )
+            remedy(
+                "give the node its earlier certificates, or leave out --keep-certificates to make a new \
+                 cluster",
+            ),
     }
 }
 
@@ -129,44 +123,54 @@ pub struct Recovered {
     pub founding: InstanceId,
 }
 
-/// Restores a backup as a new cluster with one node, described by `config` and its certificates. Start that node
-/// afterwards; it leads alone, and others join as usual.
-///
-/// The data directory must be absent or empty, and may be a mount point. No node starts with a part of the restored
-/// files; repeat an interrupted restore. Nodes of the old cluster in the restored state are
-/// excluded by their data directories, and the controller reassigns their partitions as if their disks were lost.
-/// Finalises feature level 10. Blocks for about as long as reading and writing the backup twice takes.
-///
-/// A node of the backup's cluster must have signed it. `ca` is the `ca.pem` of that cluster, or a directory that contains it.
-///
-/// # Errors
-/// [`OfflineError`], also if the signature is missing or proves nothing; no files are left behind.
-pub async fn restore_from(config: ClusterConfig, backup: &Path, ca: &Path) -> Result<Restored, OfflineError> {
-    restore_checked(config, (backup, Some(ca)), false).await
+/// Signer that a backup must have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Signer<'a> {
+    /// A node of the backup's cluster. The path names the `ca.pem` of that cluster, or a directory that contains it.
+    Authority(&'a Path),
+    /// Anyone or nobody, for a backup that is unsigned or whose `ca.pem` is lost. Nothing proves who wrote it.
+    Any,
 }
 
-/// [`restore_from`] without proof of who wrote the backup, for one that is unsigned or whose `ca.pem` is lost.
-///
-/// # Errors
-/// As [`restore_from`].
-pub async fn restore_from_any_signer(config: ClusterConfig, backup: &Path) -> Result<Restored, OfflineError> {
-    restore_checked(config, (backup, None), false).await
+/// Cluster that a restore creates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreMode<'a> {
+    /// New cluster, with certificates of its own.
+    NewCluster(Signer<'a>),
+    /// Replacement of the lost cluster, which keeps its id, so that all certificates and API tokens stay valid. That
+    /// includes those that were revoked after the backup.
+    ///
+    /// The restored node has a new founding, so no node joins with its old data directory, and a client that has used
+    /// the old cluster must restart. If the old cluster still runs, the smaller one of the two gives way.
+    InPlace {
+        /// As in [`Signer::Authority`]. Default: the authority in the node's TLS directory.
+        ca: Option<&'a Path>,
+    },
 }
 
-/// [`restore_from`] in place of the lost cluster, which keeps its id, so that all certificates and API tokens stay valid.
-/// That includes those that were revoked after the backup. `ca` defaults to the authority in the node's TLS directory.
-///
-/// The restored node has a new founding, so no node joins with its old data directory, and a client that has used the old
-/// cluster must restart. If the old cluster still runs, the smaller one of the two gives way.
-///
-/// # Errors
-/// As [`restore_from`]; also if the certificates belong to another cluster.
-pub async fn restore_in_place(
-    config: ClusterConfig,
-    backup: &Path,
-    ca: Option<&Path>,
-) -> Result<Restored, OfflineError> {
-    restore_checked(config, (backup, ca), true).await
+impl RestoreMode<'_> {
+    const fn is_in_place(self) -> bool {
+        matches!(self, Self::InPlace { .. })
+    }
+}
+
+/// Node to [`recover`] from. The path of its data directory converts to this.
+#[derive(Clone, Copy, Debug)]
+pub struct RecoverOptions<'a> {
+    /// Data directory of the node.
+    pub data_dir: &'a Path,
+    /// Configuration that describes the node's audit log. Without one, the recovery is recorded in `audit.log` in the
+    /// data directory if that exists, otherwise in the log stream.
+    pub config: Option<&'a ClusterConfig>,
+}
+
+impl<'a, P: AsRef<Path> + ?Sized> From<&'a P> for RecoverOptions<'a> {
+    fn from(data_dir: &'a P) -> Self {
+        Self {
+            data_dir: data_dir.as_ref(),
+            config: None,
+        }
+    }
 }
 
 /// Keys and topics in a backup.
@@ -195,38 +199,38 @@ pub fn read_backup(backup: &Path) -> Result<BackupContent, OfflineError> {
     })
 }
 
-/// Verifies a backup like [`verify_backup`], and that a node of its cluster signed it. `ca` is the `ca.pem` of that
-/// cluster, or a directory that contains it.
+/// Reads a whole backup, and verifies its checksums and that `signer` has signed it. Blocks.
 ///
 /// # Errors
-/// The backup is damaged, not signed, or signed by somebody else; or `ca` is unusable.
-pub fn verify_backup_from(backup: &Path, ca: &Path) -> Result<BackupReport, OfflineError> {
-    let authorities = authorities(ca, &Provider::default())?;
-    Ok(rivven_raft::recovery::verify_backup_from(backup, &authorities)?)
+/// The backup is damaged, not signed, or signed by somebody else; or the authority is unusable.
+pub fn verify_backup(backup: &Path, signer: Signer<'_>) -> Result<BackupReport, OfflineError> {
+    let trust = trust(signer, &Provider::default())?;
+    Ok(rivven_raft::recovery::verify_backup(backup, &trust)?)
+}
+
+fn trust(signer: Signer<'_>, provider: &Provider) -> Result<Trust, OfflineError> {
+    match signer {
+        Signer::Authority(ca) => authorities(ca, provider).map(Trust::Authorities),
+        Signer::Any => Ok(Trust::AnySigner),
+    }
 }
 
 fn authorities(ca: &Path, provider: &Provider) -> Result<Authorities, OfflineError> {
     Authorities::read(ca, provider).map_err(|error| {
         // The remedy of the error is for nodes, which need certificates of their own.
-        let text = error.to_string();
-        let cause = text
-            .split_once("; ")
-            .map_or(&*text, |(cause, _)| cause)
-            .to_owned();
+        let cause = error.explain().cause;
         OfflineError::NoAuthority { cause }
     })
 }
 
-/// Checks whatever would stop [`restore_from`], [`restore_from_any_signer`] or, with `is_in_place`, [`restore_in_place`]. Changes nothing.
-/// Blocks.
+/// Checks whatever would stop [`restore`]. Changes nothing. Blocks.
 ///
 /// # Errors
-/// As those functions.
+/// As [`restore`].
 pub fn check_restore(
     config: &ClusterConfig,
     backup: &Path,
-    ca: Option<&Path>,
-    is_in_place: bool,
+    mode: RestoreMode<'_>,
 ) -> Result<BackupReport, OfflineError> {
     let config = CheckedConfig::of(config).map_err(StartError::from)?;
     PartialDir::check(&config.data_dir)?;
@@ -234,7 +238,7 @@ pub fn check_restore(
     let has_certificate = rivven_disk::exists(&config.tls_dir.join(CERT_FILE)).unwrap_or(true);
     let identity = (has_certificate || config.issuer.is_none()).then(|| load_identity(&config));
     let cluster = identity.transpose()?.map(|identity| identity.cluster());
-    Ok(verify_for(&config, cluster, (backup, ca), is_in_place)?.0)
+    Ok(verify_for(&config, cluster, backup, mode)?.0)
 }
 
 fn load_identity(config: &CheckedConfig) -> Result<NodeIdentity, OfflineError> {
@@ -245,24 +249,25 @@ fn load_identity(config: &CheckedConfig) -> Result<NodeIdentity, OfflineError> {
     Ok(certificates::load(config)?.0)
 }
 
-/// Verifies a backup for a restore with the certificates of `cluster`. Also returns the authorities that have proven it.
+/// Verifies a backup for a restore with the certificates of `cluster`. Also returns the trust that it has met.
 fn verify_for(
     config: &CheckedConfig,
     cluster: Option<ClusterId>,
-    (backup, ca): (&Path, Option<&Path>),
-    is_in_place: bool,
-) -> Result<(BackupReport, Option<Authorities>), OfflineError> {
-    let ca = ca.or(is_in_place.then_some(&config.tls_dir));
-    let authorities = ca.map(|ca| authorities(ca, &config.provider)).transpose()?;
-    let verified = match &authorities {
-        Some(authorities) => rivven_raft::recovery::verify_backup_from(backup, authorities),
-        None => verify_backup(backup),
+    backup: &Path,
+    mode: RestoreMode<'_>,
+) -> Result<(BackupReport, Trust), OfflineError> {
+    let is_in_place = mode.is_in_place();
+    let signer = match mode {
+        RestoreMode::NewCluster(signer) => signer,
+        RestoreMode::InPlace { ca } => Signer::Authority(ca.unwrap_or(&config.tls_dir)),
     };
+    let trust = trust(signer, &config.provider)?;
+    let verified = rivven_raft::recovery::verify_backup(backup, &trust);
     let of_backup = match &verified {
         Ok(report) => report.cluster,
         // The certificates of another cluster are the more likely cause.
-        Err(_) if is_in_place => verify_backup(backup)?.cluster,
-        Err(_) => return Ok((verified?, authorities)),
+        Err(_) if is_in_place => verify_backup(backup, Signer::Any)?.cluster,
+        Err(_) => return Ok((verified?, trust)),
     };
     match cluster {
         Some(of_certificates) if is_in_place && of_certificates != of_backup => {
@@ -275,14 +280,25 @@ fn verify_for(
             let path = backup.to_owned();
             Err(rivven_raft::recovery::OfflineError::SameCluster { path, cluster }.into())
         }
-        Some(_) | None => Ok((verified?, authorities)),
+        Some(_) | None => Ok((verified?, trust)),
     }
 }
 
-async fn restore_checked(
+/// Restores a backup as a cluster with one node, described by `config` and its certificates. Start that node
+/// afterwards; it leads alone, and others join as usual.
+///
+/// The data directory must be absent or empty, and may be a mount point. No node starts with a part of the restored
+/// files; repeat an interrupted restore. Nodes of the old cluster in the restored state are excluded by their data
+/// directories, and the controller reassigns their partitions as if their disks were lost. Finalises feature level 10.
+/// Blocks for about as long as reading and writing the backup twice takes.
+///
+/// # Errors
+/// [`OfflineError`], also if the signature is missing or proves nothing, or if the certificates do not suit `mode`. No
+/// files are left behind.
+pub async fn restore(
     config: ClusterConfig,
-    (backup, ca): (&Path, Option<&Path>),
-    is_in_place: bool,
+    backup: &Path,
+    mode: RestoreMode<'_>,
 ) -> Result<Restored, OfflineError> {
     let config = CheckedConfig::of(&config).map_err(StartError::from)?;
     let identity = load_identity(&config)?;
@@ -290,7 +306,7 @@ async fn restore_checked(
     let cluster = identity.cluster();
     let node = identity.node();
     // Checked first, so that a bad backup is reported before any file is created.
-    let (verified, authorities) = verify_for(&config, Some(cluster), (backup, ca), is_in_place)?;
+    let (verified, trust) = verify_for(&config, Some(cluster), backup, mode)?;
     if verified
         .signature
         .as_ref()
@@ -303,7 +319,7 @@ async fn restore_checked(
     }
     let random = random_bytes().map_err(StartError::from)?;
     let partial = PartialDir::create(&config.data_dir, cluster, node, random)?;
-    let refounding = restore_into(partial.dir(), addr, (backup, authorities.as_ref()), is_in_place).await?;
+    let refounding = restore_into(partial.dir(), addr, backup, &trust, mode.is_in_place()).await?;
     let permit = Permit::open(local(partial.dir()), &config.data_dir, &config.tls_dir);
     partial.finish()?;
     permit.use_up();
@@ -321,24 +337,18 @@ async fn restore_checked(
 async fn restore_into(
     dir: &NodeDir,
     addr: PeerAddr,
-    (backup, authorities): (&Path, Option<&Authorities>),
-    is_in_place: bool,
+    backup: &Path,
+    trust: &Trust,
+    in_place: bool,
 ) -> Result<Refounding, OfflineError> {
     let founder = rivven_raft::recovery::RestoreAs {
         addr: addr.clone(),
         features: BTreeMap::new(),
         at_ms: unix_ms(),
+        in_place,
     };
-    let refounding = match authorities {
-        Some(authorities) if is_in_place => {
-            rivven_raft::internal::restore_in_place::<ClusterState>(backup, authorities, dir, founder).await?
-        }
-        Some(authorities) => {
-            rivven_raft::recovery::restore_backup_from::<ClusterState>(backup, authorities, dir, founder)
-                .await?
-        }
-        None => rivven_raft::recovery::restore_backup::<ClusterState>(backup, dir, founder).await?,
-    };
+    let refounding =
+        rivven_raft::recovery::restore_backup::<ClusterState>(backup, trust, dir, founder).await?;
     found(dir, FOUNDING_FILE, addr, None)?;
     Ok(refounding)
 }
@@ -387,7 +397,7 @@ fn plan(dir: &NodeDir) -> Result<RecoveryPlan, OfflineError> {
     Ok(rivven_raft::recovery::plan_recovery(dir)?)
 }
 
-/// Recovers a cluster that has **permanently** lost a majority of its voters: makes the node in `data_dir` its only
+/// Recovers a cluster that has **permanently** lost a majority of its voters: makes a stopped node its only
 /// member. Data committed without this node is lost.
 ///
 /// The node leads alone once it is started. Every other member is excluded by its data directory, and can rejoin with
@@ -398,21 +408,9 @@ fn plan(dir: &NodeDir) -> Result<RecoveryPlan, OfflineError> {
 ///
 /// # Errors
 /// [`OfflineError`]; nothing was changed, except possibly after a disk error: then repeat the recovery.
-pub async fn recover(data_dir: &Path) -> Result<Recovered, OfflineError> {
-    recover_audited(data_dir, AuditConfig::of_data_dir(data_dir)).await
-}
-
-/// [`recover`], which writes to the audit log that `config` describes.
-///
-/// [`recover`] writes to `audit.log` in the data directory if that exists, otherwise to the log stream.
-///
-/// # Errors
-/// As [`recover`].
-pub async fn recover_configured(data_dir: &Path, config: &ClusterConfig) -> Result<Recovered, OfflineError> {
-    recover_audited(data_dir, AuditConfig::of(config)).await
-}
-
-async fn recover_audited(data_dir: &Path, audit: AuditConfig) -> Result<Recovered, OfflineError> {
+pub async fn recover<'a>(node: impl Into<RecoverOptions<'a>>) -> Result<Recovered, OfflineError> {
+    let RecoverOptions { data_dir, config } = node.into();
+    let audit = config.map_or_else(|| AuditConfig::of_data_dir(data_dir), AuditConfig::of);
     let dir = NodeDir::open_existing(data_dir)?;
     finish_recovery(&dir)?;
     let plan = plan(&dir)?;

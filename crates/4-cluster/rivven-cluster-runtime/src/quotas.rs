@@ -14,7 +14,7 @@ use rivven_raft::{
 
 use crate::raft_handle::RaftHandle;
 
-pub use client_use::{client_use, limits_clients};
+pub use client_use::client_use;
 
 /// Share of a limit, in percent, from which on it counts as nearly reached.
 pub(crate) const NEARLY_FULL_PERCENT: u64 = 80;

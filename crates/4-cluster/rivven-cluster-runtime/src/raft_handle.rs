@@ -4,7 +4,10 @@ pub(crate) mod kv;
 
 mod writes;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster_client::{ReadError, WriteError};
@@ -16,7 +19,7 @@ use rivven_cluster_metadata::{
 };
 use rivven_partition::{Applied, PartitionCommand, ReplicaCommand};
 use rivven_raft::{Consistency, RaftNode, Read, Role, features::RIVVEN_FEATURE, sessions::ProposeOptions};
-use rivven_transport::join::TokenRefusal;
+use rivven_transport::{identity::Rights, join::TokenRefusal};
 use rivven_types::{InstanceId, NodeId};
 use tokio::sync::SetOnce;
 
@@ -31,21 +34,52 @@ const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct RaftHandle {
     /// The Raft node. Until this field is set, this node takes no part in Raft.
-    node: SetOnce<RaftNode<ClusterState>>,
+    node: Arc<SetOnce<RaftNode<ClusterState>>>,
+    /// Caller that this handle acts for; `None` if it acts for the node itself.
+    acting: Option<Acting>,
     /// Writes that await their result.
-    writes: RunningWrites,
+    writes: Arc<RunningWrites>,
     /// Used to find out whether the node has stopped, and to explain why a request is refused. Do not add an accessor:
     /// a component that needs the context should hold its own reference.
     context: Arc<Context>,
+}
+
+/// Rights of a caller, and the Raft node with these rights once it is needed.
+#[derive(Debug)]
+struct Acting {
+    rights: Rights,
+    node: OnceLock<RaftNode<ClusterState>>,
 }
 
 impl RaftHandle {
     /// Creates a handle that refuses requests until Raft has started.
     pub fn new(context: &Arc<Context>) -> Self {
         Self {
-            node: SetOnce::new(),
-            writes: RunningWrites::default(),
+            node: Arc::new(SetOnce::new()),
+            acting: None,
+            writes: Arc::default(),
             context: Arc::clone(context),
+        }
+    }
+
+    /// Handle to the same node, whose requests are named, counted and limited as those of the holder of `rights`.
+    #[must_use]
+    pub fn on_behalf_of(&self, rights: Rights) -> Arc<Self> {
+        let node = OnceLock::new();
+        Arc::new(Self {
+            node: Arc::clone(&self.node),
+            acting: Some(Acting { rights, node }),
+            writes: Arc::clone(&self.writes),
+            context: Arc::clone(&self.context),
+        })
+    }
+
+    fn with_rights<'a>(&'a self, node: &'a RaftNode<ClusterState>) -> &'a RaftNode<ClusterState> {
+        match &self.acting {
+            Some(acting) => acting
+                .node
+                .get_or_init(|| node.on_behalf_of(acting.rights.clone())),
+            None => node,
         }
     }
 
@@ -58,12 +92,12 @@ impl RaftHandle {
 
     /// Waits until Raft has started.
     pub async fn started(&self) -> RaftNode<ClusterState> {
-        self.node.wait().await.clone()
+        self.with_rights(self.node.wait().await).clone()
     }
 
     /// Raft node if it has started, whether it has been shut down since or not.
     pub fn get(&self) -> Option<&RaftNode<ClusterState>> {
-        self.node.get()
+        self.node.get().map(|node| self.with_rights(node))
     }
 
     /// Returns the Raft node if it is running.
@@ -108,12 +142,6 @@ impl RaftHandle {
     /// was fenced (barred from the cluster).
     pub fn is_shut_out(&self, node: NodeId, instance: InstanceId) -> bool {
         self.get().is_some_and(|raft| raft.is_shut_out(node, instance))
-    }
-
-    /// Whether this node may propose a [`ReplicaCommand`]. Such commands need a minimum feature level, so the result is
-    /// `true` once this node knows that the cluster has finalised that level.
-    pub async fn records_replicas(&self) -> bool {
-        self.has_level(ReplicaCommand::LEVEL).await
     }
 
     /// Whether the cluster has finalised the feature level `level` or a higher level, as far as this node knows. The

@@ -9,8 +9,8 @@ use rivven_cluster_client::WriteError;
 use rivven_cluster_metadata::{
     RevokeRefusal, certificates::CertificateCommand, machine::OpResponse, op::Op, published::Published,
 };
-use rivven_cluster_runtime::{audit::own::OwnEntries as _, context::Context, raft_handle::RaftHandle};
-use rivven_raft::{features::RIVVEN_FEATURE, sessions::ProposeOptions};
+use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
+use rivven_raft::sessions::ProposeOptions;
 use rivven_transport::{
     Transport,
     identity::{CLOCK_TOLERANCE_S, CertificateRecord, PresentedCertificate, Revocations},
@@ -131,13 +131,6 @@ async fn record_presented(raft: &RaftHandle, context: &Context, published: &Publ
     }
 }
 
-/// Finalised level of the feature `rivven`.
-pub(crate) async fn level(raft: &RaftHandle) -> u32 {
-    let Ok(node) = raft.founded() else { return 0 };
-    let finalized = node.finalized_features().await;
-    finalized.get(RIVVEN_FEATURE).copied().unwrap_or(0)
-}
-
 /// Reports certificates that peers have presented to this node and that are not in the list, or whose keys must be
 /// revoked. A failure is repeated later.
 async fn record(raft: &RaftHandle, context: &Context, published: &Published, applied: &Applied) {
@@ -163,17 +156,7 @@ async fn record(raft: &RaftHandle, context: &Context, published: &Published, app
         |record: &CertificateRecord| revoked.contains(record) && !revoked.keys.contains(&record.key);
     let is_missing = |record: &CertificateRecord| has_room && !is_known(record);
     seen.retain(|record| record.expires_s >= now_s && (is_missing(record) || is_unlearned(record)));
-    if seen.is_empty() && earlier.is_empty() {
-        return;
-    }
-    let level = level(raft).await;
-    if level < CertificateCommand::LEVEL {
-        return;
-    }
-    if level < CertificateCommand::LEARNING_LEVEL {
-        lock(&applied.earlier).clear();
-        seen.retain(is_missing);
-    } else if !earlier.is_empty() {
+    if !earlier.is_empty() {
         let at_s = CertificateCommand::BEFORE_REVOCATION;
         propose_record(raft, context, published, earlier, at_s).await;
     }

@@ -5,7 +5,7 @@ use std::{future::ready, time::Duration};
 use futures_util::{FutureExt as _, future::join_all};
 use rivven_cluster_peers::contacts::call_repeatedly;
 use rivven_transport::{CallError, Router, Transport, methods};
-use rivven_types::NodeId;
+use rivven_types::{NodeId, codes};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::timeout;
@@ -113,8 +113,8 @@ async fn of_peer(transport: &Transport, node: NodeId) -> NodeDebugInfo {
 
 fn cause(error: CallError) -> String {
     match error {
-        CallError::Rejected(rejection) if rejection.code == "unknown-method" => {
-            "the node runs an earlier release, which does not send this".to_owned()
+        CallError::Rejected(rejection) if rejection.code == codes::UNKNOWN_METHOD => {
+            "the node is starting".to_owned()
         }
         CallError::Unreachable { cause, .. } => cause,
         error => error.to_string(),

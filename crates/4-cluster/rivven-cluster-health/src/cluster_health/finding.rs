@@ -1,7 +1,8 @@
 //! Parts that all findings share: how they are made from the catalogue and folded, and names of nodes.
 
 use rivven_cluster_runtime::{
-    Action, ActionKind, HealthState, ProblemKind, ServiceFinding, actions_of, catalogue::Command,
+    Action, ActionKind, FindingCommand, FindingKind, HealthState, ProblemKind, ServiceFinding,
+    catalogue::{Relations, kind_of},
 };
 use rivven_types::NodeId;
 
@@ -12,7 +13,8 @@ use crate::node_health::shell_quoted;
 pub(super) const CA_MACHINE: &str = "the machine with ca.key";
 
 impl HealthFinding {
-    /// Entry of the catalogue; `None` for a check of the doctor, and for a code that this release does not know.
+    /// Entry of the catalogue; `None` for a check of the doctor, for a finding of a service, and
+    /// for a code that this release does not know.
     #[must_use]
     pub fn kind(&self) -> Option<ProblemKind> {
         ProblemKind::from_code(&self.code)
@@ -29,30 +31,31 @@ impl HealthFinding {
     }
 
     /// Finding with the texts of the catalogue. The command concerns the first of `nodes`.
-    pub(super) fn of(kind: ProblemKind, nodes: &[NodeId]) -> Self {
+    pub(super) fn of(kind: impl Into<FindingKind>, nodes: &[NodeId]) -> Self {
+        let kind: FindingKind = kind.into();
         let finding = Self {
-            message: kind.cause().to_owned(),
-            remedy: kind.remedy().to_owned(),
-            ..Self::new(kind.code(), kind.state(), nodes, kind.title().to_owned())
+            message: kind.cause.to_owned(),
+            remedy: kind.remedy.to_owned(),
+            ..Self::new(kind.code, kind.state, nodes, kind.title.to_owned())
         };
         finding.remedy_of(kind, nodes.first().copied().unwrap_or_default())
     }
 
     /// Finding of a service, with the defaults for its title and its command.
-    pub(super) fn of_service(found: &ServiceFinding) -> Self {
-        let mut finding = match ProblemKind::from_code(found.code) {
-            Some(kind) => Self::of(kind, &found.nodes),
-            None => {
-                let cause = found.message.split("; ").next().unwrap_or_default();
-                Self::new(found.code, found.state, &found.nodes, cause.to_owned())
-                    .command("rivven-node status")
-            }
+    pub(super) fn of_service(found: &ServiceFinding, nodes: &[NodeId]) -> Self {
+        let mut finding = match kind_of(found.code, found.kind.as_slice()) {
+            Some(kind) => Self::of(kind, nodes),
+            None => Self::new(found.code, found.state, nodes, found.cause().to_owned())
+                .command("rivven-node status"),
         };
         if let Some(command) = &found.command {
             finding = finding.command(command);
         }
         if !found.actions.is_empty() {
             finding.actions.clone_from(&found.actions);
+        }
+        if let Some(remedy) = found.remedy.as_ref().filter(|_| finding.remedy.is_empty()) {
+            finding.remedy.clone_from(remedy);
         }
         if let Some(title) = &found.title {
             finding.title.clone_from(title);
@@ -61,14 +64,15 @@ impl HealthFinding {
     }
 
     /// Takes the command and the actions that resolve the problem `kind` of `node`.
-    pub(super) fn remedy_of(mut self, kind: ProblemKind, node: NodeId) -> Self {
-        let (command, run_on) = match kind.entry().command {
-            Command::Anywhere(command) => (command, None),
-            Command::OnNode(command) => (command, Some(nodes(&[node]))),
-            Command::OnAuthority(command) => (command, Some(CA_MACHINE.to_owned())),
+    pub(super) fn remedy_of(mut self, kind: impl Into<FindingKind>, node: NodeId) -> Self {
+        let kind: FindingKind = kind.into();
+        let (command, run_on) = match kind.command {
+            FindingCommand::Anywhere(command) => (command, None),
+            FindingCommand::OnNode(command) => (command, Some(nodes(&[node]))),
+            FindingCommand::OnAuthority(command) => (command, Some(CA_MACHINE.to_owned())),
         };
         (self.command, self.run_on) = (command.replace("{node}", &node.to_string()), run_on);
-        self.actions_on(node, actions_of(kind.code()))
+        self.actions_on(node, kind.steps())
     }
 
     pub(super) fn actions(mut self, actions: impl IntoIterator<Item = Action>) -> Self {
@@ -107,10 +111,9 @@ impl HealthFinding {
         self
     }
 
-    pub(super) fn explains(&self, other: &Self) -> bool {
-        let kinds = self.kind().zip(other.kind());
-        kinds.is_some_and(|(cause, effect)| cause.explains(effect))
-            && (self.nodes.iter().any(|node| other.nodes.contains(node)) || self.nodes == other.nodes)
+    /// Whether the two findings concern a common node, or both the whole cluster.
+    fn shares_a_node(&self, other: &Self) -> bool {
+        self.nodes.iter().any(|node| other.nodes.contains(node)) || self.nodes == other.nodes
     }
 
     /// Adds an effect. A worse one decides the state, so the title names it.
@@ -124,8 +127,16 @@ impl HealthFinding {
 }
 
 impl Survey {
+    /// Relations of the findings with this code: by the kinds that the asked node knows, or as another node has sent them.
+    pub(super) fn relations(&self, code: &str) -> Option<Relations> {
+        let mut sent = self.reports().flat_map(|(_, report)| &report.relations);
+        let known = kind_of(code, &self.service_kinds).map(Relations::of);
+        known.or_else(|| sent.find(|relations| relations.code == code).cloned())
+    }
+
     /// [`HealthFinding::of`] with the address and the paths of the first of `nodes`.
-    pub(super) fn finding(&self, kind: ProblemKind, nodes: &[NodeId]) -> HealthFinding {
+    pub(super) fn finding(&self, kind: impl Into<FindingKind>, nodes: &[NodeId]) -> HealthFinding {
+        let kind: FindingKind = kind.into();
         let finding = HealthFinding::of(kind, nodes);
         match nodes.first() {
             Some(node) => self.with_remedy(finding, kind, *node),
@@ -137,11 +148,12 @@ impl Survey {
     pub(super) fn with_remedy(
         &self,
         finding: HealthFinding,
-        kind: ProblemKind,
+        kind: impl Into<FindingKind>,
         node: NodeId,
     ) -> HealthFinding {
+        let kind: FindingKind = kind.into();
         let mut finding = finding.remedy_of(kind, node);
-        if matches!(kind.entry().command, Command::OnNode(_)) {
+        if matches!(kind.command, FindingCommand::OnNode(_)) {
             finding.run_on = Some(self.machine(node));
         }
         let report = self.report(node);
@@ -179,13 +191,24 @@ pub(super) fn command_of(action: &Action) -> String {
 }
 
 /// Moves each finding that another one explains to the effects of its first cause, so that one fault gives one finding.
-pub(super) fn fold(findings: Vec<HealthFinding>) -> Vec<HealthFinding> {
+pub(super) fn fold(survey: &Survey, findings: Vec<HealthFinding>) -> Vec<HealthFinding> {
+    let related: Vec<(&HealthFinding, Option<Relations>)> = findings
+        .iter()
+        .map(|finding| (finding, survey.relations(&finding.code)))
+        .collect();
     let cause_of = |at: &usize| {
-        let effect = findings.get(*at)?;
-        findings.iter().position(|cause| cause.explains(effect))
+        let (effect, of_effect) = related.get(*at)?;
+        let of_effect = of_effect.as_ref()?;
+        related.iter().position(|(cause, of_cause)| {
+            let explains = of_cause.as_ref().is_some_and(|cause| cause.explains(of_effect));
+            explains && cause.shares_a_node(effect)
+        })
     };
-    // The catalogue has no cycles, so each chain of causes ends.
-    let root_of = |at: usize| std::iter::successors(Some(at), cause_of).last();
+    // The kinds of services may form a cycle. A finding whose chain of causes does not end stays on its own.
+    let root_of = |at: usize| {
+        let mut chain = std::iter::successors(Some(at), cause_of).take(findings.len());
+        chain.find(|cause| cause_of(cause).is_none()).or(Some(at))
+    };
     let roots: Vec<Option<usize>> = (0..findings.len()).map(root_of).collect();
     let mut folded = Vec::new();
     for (at, finding) in findings.iter().enumerate() {

@@ -254,7 +254,7 @@ fn silent(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
         .iter()
         .filter_map(|(node, answer)| match &answer.report {
             Err(NoReport::Silent(cause)) => Some((*node, cause)),
-            Ok(_) | Err(NoReport::EarlierRelease | NoReport::Removed(_) | NoReport::CutOff(_)) => None,
+            Ok(_) | Err(NoReport::Removed(_) | NoReport::CutOff(_)) => None,
         });
     let findings = silent.map(|(node, cause)| {
         let fault = survey.link_fault(survey.asked, node);

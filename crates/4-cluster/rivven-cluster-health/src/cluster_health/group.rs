@@ -88,17 +88,14 @@ impl Survey {
 
 impl Answer {
     pub(super) const fn is_alive(&self) -> bool {
-        matches!(
-            self.report,
-            Ok(_) | Err(NoReport::EarlierRelease | NoReport::CutOff(_))
-        )
+        matches!(self.report, Ok(_) | Err(NoReport::CutOff(_)))
     }
 
     /// Whether the node answers and takes part in Raft.
     fn takes_part(&self) -> bool {
         match &self.report {
             Ok(report) => report.member().is_some_and(|raft| raft.down.is_none()),
-            Err(NoReport::EarlierRelease | NoReport::CutOff(_)) => true,
+            Err(NoReport::CutOff(_)) => true,
             Err(NoReport::Removed(_) | NoReport::Silent(_)) => false,
         }
     }
@@ -168,11 +165,13 @@ impl Group {
     pub(super) fn discount(&mut self, survey: &Survey, causes: &[HealthFinding]) {
         let mut not_leading = BTreeSet::new();
         for cause in causes {
-            let Some(kind) = cause.kind() else { continue };
+            let Some(relations) = survey.relations(&cause.code) else {
+                continue;
+            };
             // Of the ends of cut links, the others still reach each other.
-            let is_link = kind == ProblemKind::MemberUnreachable;
+            let is_link = cause.kind() == Some(ProblemKind::MemberUnreachable);
             let nodes = cause.nodes.iter().take(if is_link { 1 } else { usize::MAX });
-            let impairs = kind.entry().impairs;
+            let impairs = relations.impairs;
             self.impaired.extend(nodes.clone().filter(|_| impairs.voting()));
             not_leading.extend(nodes.copied().filter(|_| impairs.leading()));
         }

@@ -1,11 +1,11 @@
 //! Judges the health of a cluster. A pure function of the answers and the time.
 
-use rivven_cluster_runtime::{HealthState, ProblemKind};
+use rivven_cluster_runtime::{HealthState, Problem, ProblemKind};
 use rivven_types::NodeId;
 
 use super::{
-    ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, NodeHealth, PartitionHealth,
-    actions, built_in,
+    ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, NodeHealth, PartitionHealth, actions,
+    built_in,
     finding::{counted, fold},
     findings,
     group::Group,
@@ -21,7 +21,7 @@ pub(super) fn judge(survey: &Survey, now_s: u64) -> ClusterHealth {
     let is_founded = findings
         .iter()
         .all(|found| found.kind() != Some(ProblemKind::NotFounded));
-    let mut findings = fold(findings);
+    let mut findings = fold(survey, findings);
     // Findings of the same state keep their order.
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.state));
     findings::put_recovery_first(&mut findings);
@@ -191,7 +191,7 @@ fn with_report(row: NodeHealth, report: &NodeReport, group: Option<&Group>) -> N
         .zip(report.member())
         .map(|(group, raft)| group.committed.saturating_sub(raft.applied));
     // A node whose log was emptied takes itself for a learner.
-    let is_refill = |problem: &HealthProblem| problem.kind() == Some(ProblemKind::LogRefilling);
+    let is_refill = |problem: &Problem| problem.kind() == Some(ProblemKind::LogRefilling);
     let known_role = row
         .role
         .filter(|_| report.member().is_none() && report.problems.iter().any(is_refill));

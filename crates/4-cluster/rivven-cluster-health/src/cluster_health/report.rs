@@ -9,23 +9,19 @@ use std::{
 use rivven_cluster_config::{Renewal, settings::AuditOutput, validate::CheckedConfig};
 use rivven_cluster_peers::{condition::Condition, report::PeerSummary};
 use rivven_cluster_runtime::{
-    BuiltInRows, ProblemKind, ServiceFinding, ServiceStatus, context::Context, founding::Sides,
+    BuiltInRows, Problem, ProblemKind, ServiceFinding, ServiceStatus, catalogue::Relations, context::Context,
+    founding::Sides,
 };
 use rivven_partition::PartitionState;
 use rivven_raft::{RaftNode, RaftStatus, monitoring::Outcomes};
-use rivven_transport::{
-    Rejection, Router,
-    internal::{AuthorityRecord, IdentityDetails as _},
-    methods,
-};
-use rivven_transport_rpc::{LinkFault, internal::TransportParts as _};
-use rivven_types::{NodeId, internal::lock};
+use rivven_transport::{Rejection, Router, internal::AuthorityRecord, methods};
+use rivven_transport_rpc::LinkFault;
+use rivven_types::{NodeId, codes, internal::lock};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::timeout};
 
-use super::{HealthFinding, HealthProblem, partitions::PartitionReport};
+use super::{HealthFinding, partitions::PartitionReport};
 use crate::{
-    earlier_release,
     monitor::{Monitor, stalls::StallReport},
     node_health::absolute,
 };
@@ -72,7 +68,7 @@ pub(super) struct NodeReport {
     pub(super) paths: PathReport,
     /// Values of the settings that the nodes compare.
     pub(super) settings: BTreeMap<String, String>,
-    pub(super) problems: Vec<HealthProblem>,
+    pub(super) problems: Vec<Problem>,
     pub(super) causes: Causes,
     /// `None` before Raft has started.
     pub(super) raft: Option<RaftReport>,
@@ -95,7 +91,6 @@ pub(super) struct NodeReport {
     pub(super) stalls: StallReport,
     pub(super) partitions: PartitionReport,
     pub(super) certificate: CertificateReport,
-    /// Empty from an earlier release.
     pub(super) authorities: Vec<AuthorityRecord>,
     /// Highest supported level of each feature.
     pub(super) features: BTreeMap<String, u32>,
@@ -105,6 +100,8 @@ pub(super) struct NodeReport {
     /// Details of those `problems` that services report: all of a finding with a code of its own, and for a code of the
     /// catalogue only the message, the command and the actions that the service has set.
     pub(super) service_findings: Vec<HealthFinding>,
+    /// Relations of those `service_findings` that have a declared kind.
+    pub(super) relations: Vec<Relations>,
     #[serde(flatten)]
     pub(super) built_in: BuiltInRows,
 }
@@ -113,7 +110,7 @@ pub(super) struct NodeReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Causes {
-    /// `false` from an earlier release, whose causes are [taken from its messages](earlier_release).
+    /// Always `true`. Without it, a node of 0.1.5 searches the messages for the causes.
     pub(super) are_stated: bool,
     /// Known causes for which members are `silent`.
     pub(super) links: BTreeMap<NodeId, LinkFault>,
@@ -124,27 +121,7 @@ pub(super) struct Causes {
 
 impl NodeReport {
     pub(super) fn decode(text: &str) -> serde_json::Result<Self> {
-        let mut report: Self = serde_json::from_str(text)?;
-        if !report.causes.are_stated {
-            report.causes = report.causes_in_messages();
-        }
-        Ok(report)
-    }
-
-    fn causes_in_messages(&self) -> Causes {
-        let small_mtus = self
-            .silent
-            .iter()
-            .filter(|(_, cause)| earlier_release::has_small_mtu(cause));
-        let messages = || self.problems.iter().map(|problem| problem.message.as_str());
-        Causes {
-            are_stated: false,
-            links: small_mtus
-                .map(|(node, _)| (*node, LinkFault::MtuTooSmall))
-                .collect(),
-            keeps_entries: messages().any(earlier_release::keeps_entries),
-            is_backup_dir_missing: messages().any(earlier_release::lacks_directory),
-        }
+        serde_json::from_str(text)
     }
 
     /// JSON that fits into a message. Other nodes would take one without a report for failed, so the services give way.
@@ -160,22 +137,21 @@ impl NodeReport {
         self.built_in.groups.clear();
         for problem in &mut self.problems {
             problem.message = problem.message.chars().take(SHORT_MESSAGE_CHARS).collect();
+            problem.remedy = None;
         }
-        self.problems.push(HealthProblem {
-            code: ProblemKind::ServiceFailed.code().to_owned(),
-            message: format!(
-                "the reports of its services exceed the fixed limit of {MAX_REPORT_BYTES} bytes, so their rows are left \
-                 out; ask this node itself"
-            ),
-        });
+        let cause = format!(
+            "the reports of its services exceed the fixed limit of {MAX_REPORT_BYTES} bytes, so their rows are left out"
+        );
+        let problem = Problem::new(ProblemKind::ServiceFailed, cause);
+        self.problems.push(problem.with_remedy("ask this node itself"));
         serde_json::to_string(&self)
     }
 }
 
 /// Parts of a finding that its code and its message do not imply; `None` if there are none.
-fn details(found: &ServiceFinding) -> Option<HealthFinding> {
+fn details(found: &ServiceFinding, node: NodeId) -> Option<HealthFinding> {
     if ProblemKind::from_code(found.code).is_none() {
-        return Some(HealthFinding::of_service(found));
+        return Some(HealthFinding::of_service(found, &[node]));
     }
     (found.command.is_some() || !found.actions.is_empty()).then(|| HealthFinding {
         code: found.code.to_owned(),
@@ -299,11 +275,11 @@ impl Reporter {
         router.register::<AskReport, _, _>(move |_caller, _request: String| {
             let reporter = reports.upgrade();
             async move {
-                let stopped = || Rejection::new("stopped", "this node has stopped; ask another one");
+                let stopped = || Rejection::new(codes::STOPPED, "this node has stopped; ask another one");
                 let reporter = reporter.ok_or_else(stopped)?;
                 let monitor = reporter.monitor.upgrade().ok_or_else(stopped)?;
                 let report = reporter.report_in_time(&monitor).await.encode();
-                report.map_err(|error| Rejection::new("report-not-encodable", error.to_string()))
+                report.map_err(|error| Rejection::new(codes::REPORT_NOT_ENCODABLE, error.to_string()))
             }
         });
         reporter
@@ -368,7 +344,7 @@ impl Reporter {
             data_dir: absolute(&context.config.data_dir),
             paths: PathReport::of(&context.config),
             settings: context.config.compared_values(),
-            problems: status.problems.into_iter().map(Into::into).collect(),
+            problems: status.problems,
             causes,
             raft: raft_status.map(|status| RaftReport {
                 is_elected: raft.is_some_and(|raft| !raft.stored_indexes().is_empty()),
@@ -393,7 +369,12 @@ impl Reporter {
             authorities: context.identity.current().authority_records(),
             features: raft.map(RaftNode::supported_features).unwrap_or_default(),
             finalized: finalized.unwrap_or_default(),
-            service_findings: services.findings.iter().filter_map(details).collect(),
+            service_findings: services
+                .findings
+                .iter()
+                .filter_map(|found| details(found, context.local.node))
+                .collect(),
+            relations: services.kinds.into_iter().map(Relations::of).collect(),
             services: services.tables,
             built_in: services.built_in,
         }
@@ -433,7 +414,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rows_of_release_0_1_3_keep_their_place_in_a_report() {
+    fn the_words_of_a_report_decide_nothing() {
+        let report = r#"{
+            "causes": {"are_stated": true, "links": {"3": "cause-of-a-later-release"}},
+            "silent": {"2": "the MTU of the path"},
+            "problems": [{"code": "state-failed", "message": "create the directory. This node is intact and stops to keep them"}]
+        }"#;
+        let found = NodeReport::decode(report).unwrap().causes;
+        assert_eq!(found.links, [(3, LinkFault::Unknown)].into());
+        assert!(!found.keeps_entries && !found.is_backup_dir_missing);
+    }
+
+    #[test]
+    fn the_rows_of_services_are_fields_of_the_report_itself() {
         let old = r#"{"age_s":3,"gossip":{"2":"alive"},"states":[{"name":"bank","index":7,"voters":[1]}],
             "store":{"bytes":9},"topics":[{"name":"orders"}],"groups":[{"name":"billing"}]}"#;
         let report: NodeReport = serde_json::from_str(old).unwrap();

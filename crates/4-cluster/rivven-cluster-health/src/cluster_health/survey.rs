@@ -9,12 +9,12 @@ use std::{
 use futures_util::future::join_all;
 use rivven_cluster_config::Agreement;
 use rivven_cluster_peers::contacts::{Clock, call_repeatedly, learner_pause};
-use rivven_cluster_runtime::{ProblemKind, ServiceFinding};
+use rivven_cluster_runtime::{FindingKind, ProblemKind, ServiceFinding};
 use rivven_partition::{NodeProgress, NodeStatus, PlanSizes};
 use rivven_raft::RaftNode;
 use rivven_transport::{CallError, Transport};
-use rivven_transport_rpc::{LinkFault, internal::TransportParts as _};
-use rivven_types::NodeId;
+use rivven_transport_rpc::LinkFault;
+use rivven_types::{NodeId, codes};
 use tokio::time::sleep;
 
 use super::{
@@ -66,6 +66,8 @@ pub(super) struct Survey {
     pub(super) farewells: BTreeMap<NodeId, Stop>,
     /// Findings that the services of the asked node draw from these answers.
     pub(super) of_services: Vec<ServiceFinding>,
+    /// Kinds of findings that the services of the asked node declare.
+    pub(super) service_kinds: Vec<FindingKind>,
     pub(super) progress: Vec<NodeProgress>,
     /// Rebalance that could start now, if a node lacks room.
     pub(super) plan: Option<PlanSizes>,
@@ -85,8 +87,6 @@ pub(super) struct Answer {
 /// Reason why a node sent no report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum NoReport {
-    /// The node runs an earlier release, which does not know the call.
-    EarlierRelease,
     /// It refuses this node, which was removed from the cluster.
     Removed(String),
     Silent(String),
@@ -97,7 +97,6 @@ pub(super) enum NoReport {
 impl fmt::Display for NoReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::EarlierRelease => f.write_str("it runs an earlier release, which sends no details"),
             Self::Removed(cause) | Self::Silent(cause) | Self::CutOff(cause) => f.write_str(cause),
         }
     }
@@ -176,6 +175,7 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
             .collect(),
         backups,
         unserved_sets,
+        service_kinds: context.services.finding_kinds(),
         cluster_id: local.cluster.to_string(),
         asked: local.node,
         answers,
@@ -296,8 +296,8 @@ async fn ask_one(transport: &Transport, node: NodeId, limit: Duration) -> Answer
     let report = match said {
         Ok(text) => NodeReport::decode(&text)
             .map_err(|error| NoReport::Silent(format!("its report is not understood: {error}"))),
-        Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => {
-            Err(NoReport::EarlierRelease)
+        Err(CallError::Rejected(rejection)) if rejection.code == codes::UNKNOWN_METHOD => {
+            Err(NoReport::Silent("it is starting".to_owned()))
         }
         Err(CallError::Removed { cause, .. }) => Err(NoReport::Removed(cause)),
         Err(CallError::Unreachable { cause, .. }) => Err(NoReport::Silent(cause)),

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_cluster_runtime::HealthState;
+use rivven_cluster_runtime::{HealthState, Problem};
 use rivven_transport_rpc::LinkFault;
 use rivven_types::NodeId;
 
 use super::{
-    HealthFinding, HealthProblem,
+    HealthFinding,
     judge::judge,
     partitions::{PartitionReport, ReplicaReport, Share},
     report::{CertificateReport, NodeReport, RaftReport},
@@ -15,7 +15,6 @@ use super::{
 };
 
 mod credentials;
-mod earlier_release;
 mod sick;
 
 /// Time of the judgement, in seconds since 1970-01-01 UTC.
@@ -128,10 +127,7 @@ impl Survey {
     }
 
     fn report_problem(&mut self, node: NodeId, code: &str, message: &str) {
-        let problem = HealthProblem {
-            code: code.into(),
-            message: message.into(),
-        };
+        let problem = Problem::from(rivven_types::Explanation::from_message(code, message));
         self.change(node, |report| report.problems.push(problem));
     }
 }
@@ -516,7 +512,7 @@ fn a_founder_that_never_came_has_a_row() {
 fn an_upgrade_is_information() {
     let summary = "HEALTHY · leader node 2 · survives 1 more failure · 0 partitions without leader";
     check(
-        |survey| survey.answers.get_mut(&2).unwrap().report = Err(NoReport::EarlierRelease),
+        |survey| survey.change(2, |report| report.version = "9.0.0".into()),
         summary,
         &["mixed-releases"],
     );

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use rivven_cluster_runtime::{
-    Action, GroupStatus, HealthState, Problem, ProblemKind, ServiceStatus, StateStatus, StoreStatus,
-    TopicStatus,
+    Action, GroupStatus, HealthState, Problem, ServiceStatus, StateStatus, StoreStatus, TopicStatus,
 };
 use rivven_partition::NodeProgress;
 use rivven_types::NodeId;
@@ -112,40 +111,13 @@ pub struct HealthFinding {
     pub command: String,
     /// Machine on which the command must run, such as `node 3 (10.0.0.3:9093)`; `None` if any will do.
     pub run_on: Option<String>,
-    /// [`ProblemKind::remedy`]; empty for a code that is not in the catalogue.
+    /// Remedy of its kind in general terms, or else the remedy that its source has named; empty if there is neither.
     pub remedy: String,
     /// Steps of the remedy as data, in the order in which to try them. Empty if the remedy is to wait, or if a person has to
     /// decide.
     pub actions: Vec<Action>,
     /// Findings that this one explains. They end when it is resolved.
     pub effects: Vec<Self>,
-}
-
-/// Problem that a node reports about itself.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(default)]
-pub struct HealthProblem {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    pub code: String,
-    /// Cause and remedy.
-    pub message: String,
-}
-
-impl HealthProblem {
-    /// Entry of the catalogue; `None` for an error, and for a code that this release does not know.
-    #[must_use]
-    pub fn kind(&self) -> Option<ProblemKind> {
-        ProblemKind::from_code(&self.code)
-    }
-}
-
-impl From<Problem> for HealthProblem {
-    fn from(problem: Problem) -> Self {
-        Self {
-            code: problem.code.to_owned(),
-            message: problem.message,
-        }
-    }
 }
 
 /// One node of a cluster.
@@ -157,9 +129,9 @@ pub struct NodeHealth {
     pub node_id: Option<NodeId>,
     /// Address for the other nodes, if it is known.
     pub address: Option<String>,
-    /// Whether the node answered. A node of an earlier release answers without details.
+    /// Whether the node answered.
     pub answers: bool,
-    /// Reason why the node did not answer, or sent no details.
+    /// Reason why the node did not answer.
     pub cause: Option<String>,
     /// Raft role: `leader`, `follower`, `candidate`, `learner`, `suspended` or `stopped`. Without a report from the
     /// node `voter` or `learner`.
@@ -185,7 +157,7 @@ pub struct NodeHealth {
     /// Time of its last scheduled backup, in seconds since 1970-01-01 UTC; `None` if it has made none.
     pub backup_taken_s: Option<u64>,
     /// Problems that the node reports.
-    pub problems: Vec<HealthProblem>,
+    pub problems: Vec<Problem>,
     /// Its replicas of the states of `rivven-state`.
     pub states: Vec<StateStatus>,
     /// Its store of records, if it has one.

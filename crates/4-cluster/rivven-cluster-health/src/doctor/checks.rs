@@ -64,7 +64,7 @@ fn unmeasured(answers: &Answers) -> Vec<HealthFinding> {
     let findings = silent.map(|(node, cause)| {
         let title = format!("node {node} was not measured: {cause}");
         fault("measurements", HealthState::Degraded, &[node], title)
-            .message("It is down, runs an earlier release, or another diagnosis is under way.")
+            .message("It is down, or another diagnosis is under way.")
             .command("rivven-node status")
     });
     findings.collect()

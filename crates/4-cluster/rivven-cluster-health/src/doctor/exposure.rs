@@ -16,7 +16,7 @@ use crate::{HealthFinding, cluster_health::nodes};
 /// Time limit for opening the files.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Access that one node leaves open. Empty from an earlier release.
+/// Access that one node leaves open.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Exposure {

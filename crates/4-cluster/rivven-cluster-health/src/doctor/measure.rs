@@ -13,12 +13,11 @@ use futures_util::future::{OptionFuture, join_all};
 use rivven_cluster_config::validate::CheckedConfig;
 use rivven_cluster_peers::contacts::Clock;
 use rivven_transport::{
-    CallCtx, CallError, Rejection, Router, TaskGroup, Transport, UdpBuffers,
-    internal::{AuthorityRecord, IdentityDetails as _},
+    CallCtx, CallError, Rejection, Router, TaskGroup, Transport, UdpBuffers, internal::AuthorityRecord,
     methods,
 };
 use rivven_transport_rpc::internal::unix_ms;
-use rivven_types::{NodeId, PeerAddr};
+use rivven_types::{NodeId, PeerAddr, codes};
 use serde::{Deserialize, Serialize};
 use tokio::{
     net::lookup_host,
@@ -80,7 +79,7 @@ pub(super) const REQUEST: &str = "{}";
 #[serde(default)]
 pub(super) struct Measurements {
     pub(super) disk: DiskSyncs,
-    /// Volumes of the data directory and of `records.dir`. Empty from an earlier release, or if the disk does not answer.
+    /// Volumes of the data directory and of `records.dir`. Empty if the disk does not answer.
     pub(super) volumes: Vec<Volume>,
     /// `None` on a node without scheduled backups.
     pub(super) backup_dir: Option<BackupDir>,
@@ -94,7 +93,6 @@ pub(super) struct Measurements {
     pub(super) buffers: (u64, u64, u64),
     pub(super) certificate: CertificateReport,
     pub(super) exposure: Exposure,
-    /// Empty from an earlier release.
     pub(super) authorities: Vec<AuthorityRecord>,
     /// Names in the configuration, and their addresses or the reason why there are none.
     pub(super) names: BTreeMap<String, Result<Vec<String>, String>>,
@@ -157,12 +155,12 @@ impl Instruments {
         router.register::<AskMeasurements, _, _>(move |_caller, _request: String| {
             let instruments = weak.upgrade();
             async move {
-                let stopped = || Rejection::new("stopped", "this node has stopped; ask another one");
+                let stopped = || Rejection::new(codes::STOPPED, "this node has stopped; ask another one");
                 let instruments = instruments.ok_or_else(stopped)?;
                 let monitor = instruments.monitor.upgrade().ok_or_else(stopped)?;
                 let measured = instruments.measure(&monitor).await?;
                 let text = serde_json::to_string(&measured);
-                text.map_err(|error| Rejection::new("report-not-encodable", error.to_string()))
+                text.map_err(|error| Rejection::new(codes::REPORT_NOT_ENCODABLE, error.to_string()))
             }
         });
         instruments
@@ -172,7 +170,7 @@ impl Instruments {
     pub(super) async fn measure(&self, monitor: &Monitor) -> Result<Measurements, Rejection> {
         let busy = || {
             let text = "another diagnosis measures this node; repeat the command in a few seconds";
-            Rejection::new("diagnosis-under-way", text)
+            Rejection::new(codes::DIAGNOSIS_UNDER_WAY, text)
         };
         let _alone = self.in_use.try_lock().map_err(|_| busy())?;
         let context = &monitor.context;

@@ -10,11 +10,9 @@ use std::{
 use futures_util::future::join_all;
 use rivven_cluster_metadata::published::Published;
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
-use rivven_transport::{CallCtx, CallError, PeerIdentity, Router, methods};
+use rivven_transport::{CallCtx, PeerIdentity, Router, methods};
 use rivven_types::{NodeId, internal::lock};
 use serde::{Deserialize, Serialize};
-
-use crate::earlier_release;
 
 /// Maximum length of a reason, in characters.
 const MAX_REASON: usize = 1_000;
@@ -25,8 +23,6 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 methods! {
     /// Call by which a failed node tells the other members why it has failed, before it exits.
     Stopped = 0x020f, "cluster.stopped", Control, 4 << 10 => 0, Stop => ();
-    /// Like [`Stopped`], from and to nodes before 0.1.5.
-    Farewell = 0x020b, "cluster.farewell", Control, 4 << 10 => 0, String => ();
 }
 
 /// Cause for which a node has stopped by itself.
@@ -46,16 +42,6 @@ impl Farewells {
     pub(crate) fn serve(&self, router: &Router) {
         let heard = Arc::clone(&self.0);
         router.register::<Stopped, _, _>(move |caller, stop| {
-            lock(&heard).insert(caller.peer.node, (caller.peer, stop));
-            async { Ok(()) }
-        });
-        let heard = Arc::clone(&self.0);
-        router.register::<Farewell, _, _>(move |caller, reason| {
-            let keeps_entries = earlier_release::keeps_entries(&reason);
-            let stop = Stop {
-                reason,
-                keeps_entries,
-            };
             lock(&heard).insert(caller.peer.node, (caller.peer, stop));
             async { Ok(()) }
         });
@@ -97,17 +83,10 @@ pub(super) async fn send(raft: &RaftHandle, context: &Context) -> Option<()> {
         reason,
         keeps_entries: status.keeps_entries,
     };
-    let calls: Vec<_> = others.map(|node| tell(context, *node, &stop)).collect();
+    let ctx = CallCtx::timeout(TIMEOUT);
+    let calls: Vec<_> = others
+        .map(|node| context.transport.call::<Stopped>(*node, &stop, ctx))
+        .collect();
     join_all(calls).await;
     Some(())
-}
-
-async fn tell(context: &Context, node: NodeId, stop: &Stop) -> Result<(), CallError> {
-    let ctx = CallCtx::timeout(TIMEOUT);
-    match context.transport.call::<Stopped>(node, stop, ctx).await {
-        Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => {
-            context.transport.call::<Farewell>(node, &stop.reason, ctx).await
-        }
-        told => told,
-    }
 }

@@ -3,7 +3,7 @@
 use rivven_cluster_metadata::{MAX_API_TOKENS, certificates::CertificateRegistry, published::Published};
 use rivven_cluster_runtime::{Problem, ProblemKind, TotalUse, quotas, raft_handle::RaftHandle};
 use rivven_partition::{MAX_PARTITIONS, MAX_TOPICS};
-use rivven_raft::{RaftNode, internal::ClusterHooks as _, membership::MAX_MEMBERS};
+use rivven_raft::{RaftNode, membership::MAX_MEMBERS};
 use rivven_transport::join::MAX_TOKENS;
 use rivven_transport_rpc::internal::now_s;
 use rivven_types::ClusterId;

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster_metadata::machine::ClusterState;
-use rivven_raft::{RaftNode, internal::ClusterHooks as _};
-use rivven_transport_rpc::internal::TransportParts as _;
+use rivven_raft::RaftNode;
 use tokio::time::Instant;
 
 use crate::{

@@ -18,7 +18,7 @@ use rivven_cluster_metadata::machine::ClusterState;
 use rivven_cluster_runtime::ProblemKind;
 use rivven_partition::Start;
 use rivven_raft::RaftNode;
-use rivven_transport::{CallCtx, CallError, Rejection, Router, methods};
+use rivven_transport::{CallCtx, Rejection, Router, methods};
 use rivven_types::{NodeId, internal::lock};
 use tokio::time::{Instant, sleep};
 
@@ -48,9 +48,6 @@ const MIN_BACKOFF: Duration = Duration::from_secs(30);
 const MAX_BACKOFF: Duration = Duration::from_mins(8);
 
 methods! {
-    /// Asks a node for its observations about itself. This is the older form of the request, which earlier releases
-    /// use.
-    AskFitness = 0x0220, "cluster.fitness", Control, 0 => 64, () => SelfReport;
     /// Asks a node for its observations about itself.
     ///
     /// The controller sends `true` if writes are slow and the receiver lags behind the Raft log. The receiver's link
@@ -65,15 +62,10 @@ pub(super) fn serve(router: &Router, peers: &Arc<Peers>) {
         *lock(&peers.writes_were_slow) = are_writes_slow.then(Instant::now);
         Some((peers.own_report(peers.raft.get()?), peers.condition()))
     };
-    let old = Arc::downgrade(peers);
-    let new = Arc::downgrade(peers);
-    router.register::<AskFitness, _, _>(move |_caller, ()| {
-        let (report, _condition) = report(&old, false).unwrap_or_default();
-        ready(Ok::<_, Rejection>(report))
-    });
+    let peers = Arc::downgrade(peers);
     router.register::<AskCondition, _, _>(move |_caller, are_writes_slow| {
         ready(Ok::<_, Rejection>(
-            report(&new, are_writes_slow).unwrap_or_default(),
+            report(&peers, are_writes_slow).unwrap_or_default(),
         ))
     });
 }
@@ -115,8 +107,8 @@ struct Answer {
     node: NodeId,
     asked: Instant,
     report: SelfReport,
-    /// The node's report about its own speed, or `None` if the node runs an earlier release.
-    condition: Option<Condition>,
+    /// The node's report about its own speed.
+    condition: Condition,
 }
 
 /// Latest report of a node about its own speed, with the time at which the report arrived.
@@ -210,10 +202,9 @@ impl Survey<'_> {
             received,
         };
         self.judge.handle_report(answer.node, exchange, answer.report);
-        if let Some(condition) = answer.condition {
-            self.conditions
-                .insert(answer.node, DatedCondition { received, condition });
-        }
+        let condition = answer.condition;
+        self.conditions
+            .insert(answer.node, DatedCondition { received, condition });
     }
 
     /// Assesses all nodes, and publishes the result. Returns whether this node performs clearly worse than the others.
@@ -309,15 +300,8 @@ async fn ask(peers: &Peers, node: NodeId, within: Duration) -> Option<Answer> {
     let asked = Instant::now();
     let ctx = CallCtx::timeout(within);
     let is_suspect = peers.are_writes_slow() && is_behind(peers, node);
-    let is_unknown = |error: &CallError| error.code() == "unknown-method";
-    let (report, condition) = match transport.call::<AskCondition>(node, &is_suspect, ctx).await {
-        Err(error) if is_unknown(&error) => match transport.call::<AskFitness>(node, &(), ctx).await {
-            // A node of release 0.1.1 does not observe itself, so it counts as fit if it answers at all.
-            Err(error) if is_unknown(&error) => (SelfReport::FIT, None),
-            report => (report.ok()?, None),
-        },
-        answer => answer.map(|(report, condition)| (report, Some(condition))).ok()?,
-    };
+    let answer = transport.call::<AskCondition>(node, &is_suspect, ctx).await;
+    let (report, condition) = answer.ok()?;
     Some(Answer {
         node,
         asked,

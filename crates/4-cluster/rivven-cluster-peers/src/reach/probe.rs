@@ -8,7 +8,7 @@ use rivven_cluster_runtime::{
     founding::{Founders, FoundingId},
 };
 use rivven_transport::{CallCtx, CallError, Rejection, Router, Transport, methods};
-use rivven_types::NodeId;
+use rivven_types::{NodeId, codes};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout_at};
 
@@ -71,7 +71,7 @@ pub(crate) fn serve(router: &Router, founders: &Arc<Founders>) {
         async move {
             match (mine, theirs) {
                 (Some(mine), Some(theirs)) if mine != theirs => Err(Rejection::new(
-                    "other-founding",
+                    codes::OTHER_FOUNDING,
                     format!("this node belongs to founding {mine}, the caller to {theirs}"),
                 )),
                 _ => Ok(mine),
@@ -122,7 +122,6 @@ pub(crate) async fn check(
         // Most checks end with the answer to this node's own call, and then cost the other voters nothing.
         sleep(timing.head_start).await;
         let ctx = CallCtx::timeout(silent + round_trip * 2 + ANSWER_TIME);
-        // Earlier releases refuse the request, so gossip must confirm the failure.
         context
             .transport
             .call::<ProbeFor>(voter, &request, ctx)

@@ -5,6 +5,7 @@ use rivven_raft::{
     keys::{KeyRange, KvCommand, KvOp, KvQuery, KvResponse},
     monitoring::{CommandObserver, ObservedCommand, ObservedResult, OwnChange},
 };
+use rivven_transport::identity::Rights;
 use rivven_types::internal::encoding;
 
 use super::{AuditEntry, AuditLog, AuditOutcome};
@@ -14,7 +15,7 @@ impl CommandObserver for AuditLog {
         self.records_keys()
     }
 
-    fn observe(&self, command: ObservedCommand<'_>, result: ObservedResult<'_>) {
+    fn observe(&self, rights: &Rights, command: ObservedCommand<'_>, result: ObservedResult<'_>) {
         let outcome = AuditOutcome::from(result);
         let single = |action, object: String| vec![(action, object)];
         let actions = match command {
@@ -23,7 +24,7 @@ impl CommandObserver for AuditLog {
                     ObservedResult::Applied(response) => response,
                     _ => None,
                 };
-                return self.observe_command(command, response, &outcome);
+                return self.observe_command(rights, command, response, &outcome);
             }
             ObservedCommand::Query(query) => single("key.read", keys_read(query)),
             ObservedCommand::OpenSession => single("session.open", String::new()),
@@ -33,7 +34,7 @@ impl CommandObserver for AuditLog {
             }
             _ => single("request", String::new()),
         };
-        self.record_all(actions, &outcome);
+        self.record_all(rights, actions, &outcome);
     }
 
     fn observe_own(&self, change: OwnChange<'_>, result: ObservedResult<'_>) {
@@ -43,7 +44,13 @@ impl CommandObserver for AuditLog {
 
 impl AuditLog {
     /// Records the changes of an encoded command of the state machine.
-    fn observe_command(&self, command: &[u8], response: Option<&[u8]>, outcome: &AuditOutcome) {
+    fn observe_command(
+        &self,
+        rights: &Rights,
+        command: &[u8],
+        response: Option<&[u8]>,
+        outcome: &AuditOutcome,
+    ) {
         for (op, result) in Op::decode_all(command, response) {
             let result = match result {
                 Some(OpResponse::Kv(result)) => Some(result),
@@ -55,22 +62,28 @@ impl AuditLog {
                 _ => outcome.clone(),
             };
             match op {
-                Op::Kv(command) => self.record_all(actions(command, result.as_ref()), &outcome),
+                Op::Kv(command) => self.record_all(rights, actions(command, result.as_ref()), &outcome),
                 // Clients are refused all other commands.
                 Op::Partitions(_) | Op::Replicas(_) => {
-                    self.record_all(vec![("topic.change", String::new())], &outcome)
+                    self.record_all(rights, vec![("topic.change", String::new())], &outcome)
                 }
-                Op::Memory(_) | Op::States(_) => self.record_all(vec![("request", String::new())], &outcome),
-                Op::Tokens(_) => self.record_all(vec![("join-token.change", String::new())], &outcome),
-                Op::ApiTokens(_) => self.record_all(vec![("token.change", String::new())], &outcome),
-                Op::Certificates(_) => self.record_all(vec![("certificate.change", String::new())], &outcome),
+                Op::Memory(_) | Op::States(_) => {
+                    self.record_all(rights, vec![("request", String::new())], &outcome)
+                }
+                Op::Tokens(_) => {
+                    self.record_all(rights, vec![("join-token.change", String::new())], &outcome)
+                }
+                Op::ApiTokens(_) => self.record_all(rights, vec![("token.change", String::new())], &outcome),
+                Op::Certificates(_) => {
+                    self.record_all(rights, vec![("certificate.change", String::new())], &outcome)
+                }
             }
         }
     }
 
-    fn record_all(&self, actions: Vec<(&'static str, String)>, outcome: &AuditOutcome) {
+    fn record_all(&self, rights: &Rights, actions: Vec<(&'static str, String)>, outcome: &AuditOutcome) {
         for (action, object) in actions {
-            self.record(AuditEntry::of_caller(action, object, outcome.clone()));
+            self.record(AuditEntry::of_caller(rights, action, object, outcome.clone()));
         }
     }
 }

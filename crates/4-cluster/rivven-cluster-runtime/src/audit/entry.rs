@@ -4,9 +4,9 @@ use data_encoding::HEXLOWER;
 use rivven_raft::monitoring::ObservedResult;
 use rivven_transport::{
     TraceContext,
-    identity::{Principal, date_text},
+    identity::{Rights, date_text},
 };
-use rivven_types::NodeId;
+use rivven_types::{Code, ErrorClass, NodeId, codes};
 use serde::Serialize;
 
 /// Version of the entries. A new field keeps it; a changed or removed one increases it.
@@ -31,25 +31,21 @@ pub enum AuditOutcome {
     Unknown(String),
 }
 
-/// Codes of refusals that mean that the sender may not do this.
-const DENIED: [&str; 11] = [
-    "instance-differs",
-    "instance-fenced",
-    "join-token-expired",
-    "join-token-other-node",
-    "join-token-unknown",
-    "join-token-used",
-    "key-not-granted",
-    "lease-not-owned",
-    "member-removed",
-    "not-a-member",
-    "role-not-allowed",
+/// Refusals of a node that is shut out. They are conflicts, but mean that the sender may not take part.
+const SHUT_OUT: [Code; 3] = [
+    codes::INSTANCE_DIFFERS,
+    codes::INSTANCE_FENCED,
+    codes::MEMBER_REMOVED,
 ];
 
 impl AuditOutcome {
     /// Outcome of an action that was refused with this code.
     pub(super) fn refused(code: &str) -> Self {
-        let outcome = if DENIED.contains(&code) {
+        let is_denial = |code: Code| {
+            matches!(code.class(), ErrorClass::Denied | ErrorClass::Unauthenticated)
+                || SHUT_OUT.contains(&code)
+        };
+        let outcome = if codes::find(code).is_some_and(is_denial) {
             Self::Denied
         } else {
             Self::Failed
@@ -79,7 +75,7 @@ impl From<ObservedResult<'_>> for AuditOutcome {
         match result {
             ObservedResult::Applied(_) => Self::Done,
             ObservedResult::Refused(refusal) => Self::refused(&refusal.code),
-            _ => Self::Unknown("unknown-outcome".to_owned()),
+            _ => Self::Unknown(codes::UNKNOWN_OUTCOME.into()),
         }
     }
 }
@@ -129,14 +125,26 @@ impl AuditEntry {
         }
     }
 
-    /// Action of the caller whose request the current task handles.
+    /// Action of the caller who holds `rights`.
     #[must_use]
-    pub fn of_caller(action: &'static str, object: impl Into<String>, outcome: AuditOutcome) -> Self {
-        let sender = Principal::current();
-        let address = sender.as_ref().and_then(|sender| sender.address);
+    pub fn of_caller(
+        rights: &Rights,
+        action: &'static str,
+        object: impl Into<String>,
+        outcome: AuditOutcome,
+    ) -> Self {
+        let sender = rights.sender();
+        let address = sender.and_then(|sender| sender.address);
         Self {
-            who: sender.as_ref().map(|sender| sender.name.clone()),
+            who: sender.map(|sender| sender.name.clone()),
             from: address.map(|address| address.to_string()),
+            ..Self::requested(action, object, outcome)
+        }
+    }
+
+    /// Action that a caller has requested, in the trace of the current task.
+    pub(super) fn requested(action: &'static str, object: impl Into<String>, outcome: AuditOutcome) -> Self {
+        Self {
             trace_id: TraceContext::current().map(|trace| HEXLOWER.encode(&trace.trace_id())),
             has_caller: true,
             ..Self::new(action, object, outcome)

@@ -6,6 +6,7 @@ use rivven_raft::{
     monitoring::{ObservedResult, OwnChange},
 };
 use rivven_transport::{identity::CertificateRecord, issuer::Issuance};
+use rivven_types::codes;
 use serde_json::json;
 
 use super::{AuditEntry, AuditLog, AuditOutcome};
@@ -13,27 +14,16 @@ use super::{AuditEntry, AuditLog, AuditOutcome};
 /// Sender of the changes that the Raft leader decides on.
 const CLUSTER: &str = "cluster";
 
-/// Entries of an [`AuditLog`] that only the parts of a node record.
-pub trait OwnEntries {
+impl AuditLog {
     /// Records a change that the cluster has made by itself, with its reason.
-    fn record_own(&self, action: &'static str, object: impl Into<String>, reason: &str);
-
-    /// Records the answer to a member that has asked this node for a certificate.
-    fn issued(&self, issuance: Issuance<'_>);
-
-    /// Records a certificate that a peer has presented, or this node, and that the cluster did not know.
-    fn first_seen(&self, certificate: &CertificateRecord);
-
-    /// Records that this node trusts other authorities than before. Contains the SHA-256 of their certificates.
-    fn trusts(&self, authorities: &[[u8; 32]]);
-}
-
-impl OwnEntries for AuditLog {
-    fn record_own(&self, action: &'static str, object: impl Into<String>, reason: &str) {
+    #[doc(hidden)]
+    pub fn record_own(&self, action: &'static str, object: impl Into<String>, reason: &str) {
         self.decided(action, object.into(), reason, AuditOutcome::Done);
     }
 
-    fn issued(&self, issuance: Issuance<'_>) {
+    /// Records the answer to a member that has asked this node for a certificate.
+    #[doc(hidden)]
+    pub fn issued(&self, issuance: Issuance<'_>) {
         let Issuance {
             holder, token, from, ..
         } = issuance;
@@ -41,7 +31,7 @@ impl OwnEntries for AuditLog {
             Some(token) => ("certificate.issue", format!("join-token/{token}")),
             None => ("certificate.renew", holder.to_string()),
         };
-        let mut entry = AuditEntry::of_caller(action, holder.to_string(), AuditOutcome::Done);
+        let mut entry = AuditEntry::requested(action, holder.to_string(), AuditOutcome::Done);
         entry.from = from.map(|address| address.to_string());
         entry.who = Some(name);
         match issuance.result {
@@ -49,13 +39,15 @@ impl OwnEntries for AuditLog {
             Err(rejection) => {
                 entry.outcome = AuditOutcome::refused(&rejection.code);
                 // The id of a token that the cluster does not know names nobody.
-                entry.who = entry.who.filter(|_| rejection.code != "join-token-unknown");
+                entry.who = entry.who.filter(|_| rejection.code != codes::JOIN_TOKEN_UNKNOWN);
             }
         }
         self.record(entry);
     }
 
-    fn first_seen(&self, certificate: &CertificateRecord) {
+    /// Records a certificate that a peer has presented, or this node, and that the cluster did not know.
+    #[doc(hidden)]
+    pub fn first_seen(&self, certificate: &CertificateRecord) {
         let holder = certificate.holder.to_string();
         let mut entry = AuditEntry::new("certificate.record", holder, AuditOutcome::Done);
         entry.parameters = Some(serial(certificate));
@@ -63,7 +55,9 @@ impl OwnEntries for AuditLog {
         self.record(entry);
     }
 
-    fn trusts(&self, authorities: &[[u8; 32]]) {
+    /// Records that this node trusts other authorities than before. Contains the SHA-256 of their certificates.
+    #[doc(hidden)]
+    pub fn trusts(&self, authorities: &[[u8; 32]]) {
         let node = format!("node/{}", self.0.node);
         let mut entry = AuditEntry::new("authority.change", node, AuditOutcome::Done);
         let authorities: Vec<_> = authorities.iter().map(|hash| HEXLOWER.encode(hash)).collect();
@@ -71,9 +65,7 @@ impl OwnEntries for AuditLog {
         entry.reason = Some("its files name other authorities than before".to_owned());
         self.record(entry);
     }
-}
 
-impl AuditLog {
     /// Records a change by the Raft leader, which is the only node that reports it.
     pub(super) fn changed_by_leader(&self, change: OwnChange<'_>, result: ObservedResult<'_>) {
         let outcome = AuditOutcome::from(result);

@@ -2,19 +2,63 @@
 
 use std::time::Duration;
 
-use rivven_raft::{Backup, Consistency};
+use rivven_raft::Backup;
+use rivven_types::explain;
 
 use crate::{
-    context::{Context, States},
+    context::{BackupStates, Context},
     raft_handle::RaftHandle,
 };
+
+/// Options of a backup. A [`Duration`] converts to those of a current and complete backup with that time limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BackupOptions {
+    /// Time limit that applies to the snapshot, and again to the parts of the services.
+    pub within: Duration,
+    /// Whether the backup has only what this node has applied. It then needs no quorum, but may lack acknowledged writes.
+    pub is_stale: bool,
+    /// States that the backup must have.
+    pub states: BackupStates,
+}
+
+impl BackupOptions {
+    /// Options of a backup with all acknowledged writes and all states.
+    #[must_use]
+    pub const fn within(within: Duration) -> Self {
+        Self {
+            within,
+            is_stale: false,
+            states: BackupStates::All,
+        }
+    }
+
+    /// Sets [`Self::is_stale`].
+    #[must_use]
+    pub const fn stale(mut self) -> Self {
+        self.is_stale = true;
+        self
+    }
+
+    /// Sets [`Self::states`].
+    #[must_use]
+    pub const fn states(mut self, states: BackupStates) -> Self {
+        self.states = states;
+        self
+    }
+}
+
+impl From<Duration> for BackupOptions {
+    fn from(within: Duration) -> Self {
+        Self::within(within)
+    }
+}
 
 /// Failure to back up a running cluster. Nothing was changed.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
     /// The cluster is not founded yet, or this node is stopping. Wait, or ask another node.
-    #[error("this node has no state to back up: {cause}")]
     NotReady {
         /// Condition that the node waits for.
         cause: String,
@@ -23,81 +67,40 @@ pub enum BackupError {
     #[error(transparent)]
     Raft(#[from] rivven_raft::recovery::BackupError),
     /// This node cannot add a state of `rivven-state`. Ask another node, or make room in the data directory.
-    #[error(
-        "the states cannot be backed up: {cause}; mend that, ask another node, or save the rest with `--without-states`"
-    )]
     States {
         /// State and reason.
         cause: String,
     },
 }
 
-impl BackupError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::NotReady { .. } => "not-ready",
-            Self::Raft(error) => error.code(),
-            Self::States { .. } => "states-not-backed-up",
-        }
+explain! {
+    impl BackupError -> &'static str {
+        Self::NotReady { cause } => NOT_READY("this node has no state to back up: {cause}"),
+        Self::Raft(error) => from(error),
+        Self::States { cause } => STATES_NOT_BACKED_UP("the states cannot be backed up: {cause}")
+            remedy("mend that, ask another node, or save the rest with `--without-states`"),
     }
 }
 
 impl Context {
-    /// Takes a backup with all states.
+    /// Takes a backup.
     ///
     /// # Errors
     /// [`BackupError`] names the cause.
-    pub async fn backup(
-        &self,
-        raft: &RaftHandle,
-        consistency: Consistency,
-        within: Duration,
-    ) -> Result<Backup, BackupError> {
-        self.take(raft, States::All, consistency, within).await
-    }
-
-    /// Takes a backup with the states that can be saved.
-    ///
-    /// # Errors
-    /// As [`Self::backup`].
-    pub async fn backup_available(&self, raft: &RaftHandle, within: Duration) -> Result<Backup, BackupError> {
-        self.take(raft, States::Available, Consistency::Linearizable, within)
-            .await
-    }
-
-    /// Takes a backup without states.
-    ///
-    /// # Errors
-    /// As [`Self::backup`].
-    pub async fn backup_without_states(
-        &self,
-        raft: &RaftHandle,
-        consistency: Consistency,
-        within: Duration,
-    ) -> Result<Backup, BackupError> {
-        self.take(raft, States::None, consistency, within).await
-    }
-
-    /// The snapshot and the parts may each take `within`.
-    async fn take(
-        &self,
-        raft: &RaftHandle,
-        states: States,
-        consistency: Consistency,
-        within: Duration,
-    ) -> Result<Backup, BackupError> {
+    pub async fn backup(&self, raft: &RaftHandle, options: BackupOptions) -> Result<Backup, BackupError> {
+        let BackupOptions {
+            within,
+            is_stale,
+            states,
+        } = options;
         let raft = raft.running().map_err(|cause| BackupError::NotReady { cause })?;
-        let is_stale = consistency == Consistency::Stale;
-        let snapshot = match is_stale {
-            true => raft.backup_stale(within).await?,
-            false => raft.backup(within).await?,
-        };
+        let mut of_snapshot = rivven_raft::recovery::BackupOptions::within(within);
+        of_snapshot.is_stale = is_stale;
+        let snapshot = raft.backup(of_snapshot).await?;
         let added = Box::pin(self.services.add_parts(snapshot, states, is_stale, within)).await;
         let not_added = |cause| match states {
-            States::All | States::Available => BackupError::States { cause },
-            States::None => BackupError::NotReady {
+            BackupStates::All | BackupStates::Available => BackupError::States { cause },
+            BackupStates::None => BackupError::NotReady {
                 cause: format!("{cause}; make room, or ask another node"),
             },
         };

@@ -22,7 +22,7 @@ use tokio::{
 use super::{names::BackupName, series::BackupSeries, volume::BackupVolume};
 use crate::{
     AuditEntry, AuditOutcome, BackupKind, BackupNote, BackupRun, BackupStatus, ProblemKind, SavedBackup,
-    context::{Context, States},
+    context::{BackupStates, Context},
     raft_handle::RaftHandle,
     status::Stage,
 };
@@ -186,7 +186,7 @@ impl Writer<'_> {
     async fn attempt(&self, may_lack: bool) -> Result<(SavedBackup, BackupRun), String> {
         let services = &self.context.services;
         let added = services
-            .add_parts(self.take().await?, States::Available, false, SNAPSHOT_TIME)
+            .add_parts(self.take().await?, BackupStates::Available, false, SNAPSHOT_TIME)
             .await;
         let (cause, incomplete) = match added {
             Ok(added) if added.failures.is_empty() => return self.save(added.backup).await,
@@ -202,7 +202,7 @@ impl Writer<'_> {
             Some(backup) => backup,
             None => {
                 services
-                    .add_parts(self.take().await?, States::None, false, SNAPSHOT_TIME)
+                    .add_parts(self.take().await?, BackupStates::None, false, SNAPSHOT_TIME)
                     .await?
                     .backup
             }

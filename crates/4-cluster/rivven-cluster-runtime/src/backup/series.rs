@@ -8,7 +8,7 @@ use std::{
 };
 
 use rivven_disk::{File, remove, rename};
-use rivven_raft::recovery::{BackupReport, LogPosition, OfflineError, verify_backup};
+use rivven_raft::recovery::{BackupReport, LogPosition, OfflineError, Trust, verify_backup};
 use rivven_types::{ClusterId, NodeId};
 
 use super::names::{BackupName, Lacked, prefix, surplus, writer_of};
@@ -101,7 +101,7 @@ impl BackupSeries {
         taken_s: u64,
         keep: Option<NonZeroUsize>,
     ) -> io::Result<(SavedBackup, BackupRun)> {
-        let report = verify_backup(&self.partial_file()).map_err(io::Error::other)?;
+        let report = verify_backup(&self.partial_file(), &Trust::AnySigner).map_err(io::Error::other)?;
         if report.crc32c != checksum {
             return Err(io::Error::other("the written file differs from the backup"));
         }
@@ -166,7 +166,7 @@ impl BackupSeries {
             return Ok(None);
         }
         // A file that fails its verification counts as the oldest backup.
-        let report = verify_backup(&self.incomplete()).ok();
+        let report = verify_backup(&self.incomplete(), &Trust::AnySigner).ok();
         let report = report.as_ref();
         let signature = report.and_then(|report| report.signature.as_ref());
         Ok(Some(BackupName {
@@ -207,7 +207,7 @@ impl BackupSeries {
         // earlier run has judged the backups before the last one of this founding.
         let mut staying = Vec::new();
         while let Some(name) = own.pop() {
-            match verify_backup(&self.dated(&name)) {
+            match verify_backup(&self.dated(&name), &Trust::AnySigner) {
                 Ok(earlier) if !report.descends_from(&earlier) => self.set_aside(&name)?,
                 judged => {
                     staying.push(name);
@@ -221,7 +221,7 @@ impl BackupSeries {
         let mut freed = 0;
         for name in surplus(own, newest, keep.map_or(usize::MAX, NonZeroUsize::get)) {
             let file = self.dated(&name);
-            match verify_backup(&file) {
+            match verify_backup(&file, &Trust::AnySigner) {
                 // Earlier releases have mixed the backups of several foundings.
                 Ok(earlier) if !report.descends_from(&earlier) => self.set_aside(&name)?,
                 Ok(_) | Err(OfflineError::BackupDamaged { .. } | OfflineError::BackupNotAuthentic { .. }) => {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use rivven_cluster_client::{KeyRange, Kv, ReadError};
 use rivven_raft::Consistency;
 use rivven_types::{
-    NodeId,
+    NodeId, codes, explain,
     internal::{ShellCommand, SplitMix64},
 };
 
@@ -28,10 +28,6 @@ const MACHINE_ID: &str = "/etc/machine-id";
 #[non_exhaustive]
 pub enum VolumeError {
     /// Earlier backups went to a volume that is not mounted.
-    #[error(
-        "no volume is mounted at {}, where earlier backups went to one; mount it. If it is gone for good, run `{}`",
-        mount_point.display(), ShellCommand::new("rivven-node kv delete").operand(key)
-    )]
     Absent {
         /// Place of the volume.
         mount_point: PathBuf,
@@ -43,14 +39,17 @@ pub enum VolumeError {
     Unknown(#[from] ReadError),
 }
 
-impl VolumeError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &str {
-        match self {
-            Self::Absent { .. } => "backup-volume-absent",
-            Self::Unknown(error) => error.code(),
-        }
+explain! {
+    impl VolumeError -> &str {
+        Self::Absent { mount_point, key } => BACKUP_VOLUME_ABSENT(
+                "no volume is mounted at {}, where earlier backups went to one",
+                mount_point.display(),
+            )
+            remedy(
+                "mount it. If it is gone for good, run `{}`",
+                ShellCommand::new("rivven-node kv delete").operand(key),
+            ),
+        Self::Unknown(error) => from(error),
     }
 }
 
@@ -161,7 +160,7 @@ async fn forget_oldest_job(kv: &Kv) {
 async fn is_stored(kv: &Kv, key: &str) -> Result<bool, ReadError> {
     match kv.get(key, Consistency::Linearizable).await {
         // A client with few keys has not stored any of these.
-        Err(error) if error.code() == "query-refused" => Ok(false),
+        Err(error) if error.code() == codes::QUERY_REFUSED => Ok(false),
         entry => entry.map(|entry| entry.is_some()),
     }
 }

@@ -26,10 +26,6 @@ const SCHEDULE_GRACE: Duration = Duration::from_secs(5);
 /// Interval at which the free space of the backup volume is measured, since other programs may fill it.
 const PROBE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Names of the service that stores records, and of the one that `rivven_backup::schedule` adds.
-const RECORDS_SERVICE: &str = "rivven-log";
-const SCHEDULE_SERVICE: &str = "rivven-backup";
-
 const KINDS: [ProblemKind; 4] = [
     ProblemKind::BackupOverdue,
     ProblemKind::BackupOld,
@@ -72,7 +68,7 @@ pub(super) async fn run(raft: &RaftHandle, context: &Context, kv: &Kv) {
             let found = problems
                 .iter()
                 .find(|problem| problem.kind() == Some(kind) && is_shown);
-            context.problems.set(kind.code(), found.cloned());
+            context.problems.set(kind.code().to_owned(), found.cloned());
         }
         *lock(&context.backups) = outlook;
         let unscheduled = unscheduled(context).filter(|_| started.elapsed() >= SCHEDULE_GRACE);
@@ -83,9 +79,9 @@ pub(super) async fn run(raft: &RaftHandle, context: &Context, kv: &Kv) {
 /// Failure of the backups of a program that does not run the part of the schedule which its node needs.
 fn unscheduled(context: &Context) -> Option<Problem> {
     let config = context.config.backup.as_ref()?;
-    let message = if context.services.has(SCHEDULE_SERVICE) {
+    let message = if context.services.schedules_backups() {
         return None;
-    } else if config.has_records && context.services.has(RECORDS_SERVICE) {
+    } else if config.has_records && context.services.stores_records() {
         "scheduled backup: it lacks the records; let the program call `rivven_backup::schedule`, or set `backup.records: false`"
     } else if config.has_copy {
         "scheduled backup: it is not copied; let the program call `rivven_backup::schedule`, or remove `backup.copy_program`"
@@ -113,7 +109,7 @@ async fn promise(context: &Context, kv: &Kv, notes: &[BackupNote], kind: BackupK
     let is_promised = stored.is_some_and(|note| note.interval_s.is_some());
     let config = context.config.backup.as_ref().filter(|config| match kind {
         BackupKind::Keys => true,
-        BackupKind::Records => config.has_records && (is_promised || context.services.has(RECORDS_SERVICE)),
+        BackupKind::Records => config.has_records && (is_promised || context.services.stores_records()),
         BackupKind::Copy => config.has_copy,
     });
     let wanted = match (config, stored) {

@@ -1,4 +1,4 @@
-//! [`Hosting`] gives the service `rivven-state` access to the internal parts of its node.
+//! [`HostParts`]: the internal parts of a node that the service of the replicated states uses.
 //!
 //! That service runs Raft groups of its own, for which [`ServiceNode`](crate::ServiceNode) does not offer enough.
 
@@ -37,11 +37,4 @@ pub struct HostParts {
     pub router: Router,
     /// Tasks of the node.
     pub tasks: TaskGroup,
-}
-
-/// Node that can run replicated states.
-pub trait Hosting {
-    /// Records that this node runs the states `names`, and returns the parts that they need. Call it once, in
-    /// [`Service::start_on`](crate::Service::start_on).
-    fn host_states(&self, names: Vec<String>) -> HostParts;
 }

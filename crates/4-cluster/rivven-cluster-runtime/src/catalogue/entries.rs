@@ -2,9 +2,10 @@
 
 use super::{
     action::ActionKind,
-    entry::{
-        Command::{Anywhere, OnAuthority, OnNode},
-        Entry, HealthState,
+    health_state::HealthState,
+    kind::{
+        FindingCommand::{Anywhere, OnAuthority, OnNode},
+        FindingKind,
         Impairs::{Both, Leading, Nothing, Voting},
     },
 };
@@ -19,6 +20,7 @@ macro_rules! catalogue {
             $(last_resorts: &[$($last_resort:ident),+],)?
             $(impairs: $impairs:expr,)?
             $(explains: &[$($effect:ident),+ $(,)?],)?
+            $(is_mutual: $is_mutual:literal,)?
         }
     )+) => {
         /// Entry of the catalogue of problems: code, title, cause and remedy.
@@ -40,25 +42,30 @@ macro_rules! catalogue {
             /// All entries of this release.
             pub const ALL: &[Self] = &[$(Self::$kind),+];
 
-            #[doc(hidden)]
-            pub const fn entry(self) -> Entry<Self> {
+            /// Description of this entry.
+            #[must_use]
+            pub const fn entry(self) -> FindingKind {
                 match self {
-                    $(Self::$kind => Entry {
+                    $(Self::$kind => FindingKind {
                         code: $code,
                         state: HealthState::$state,
                         title: $title,
-                        cause: concat!($($cause),+),
+                        cause: concat!($($cause),+).trim_ascii_start(),
                         remedy: $remedy,
                         command: $command,
                         actions: &[$($(ActionKind::$action),+)?],
                         last_resorts: &[$($(ActionKind::$last_resort),+)?],
                         impairs: catalogue!(@impairs $($impairs)?),
                         explains: &[$($(Self::$effect),+)?],
+                        follows_from: &[],
+                        is_mutual: catalogue!(@is_mutual $($is_mutual)?),
                     },)+
                 }
             }
         }
     };
+    (@is_mutual) => { false };
+    (@is_mutual $is_mutual:literal) => { $is_mutual };
     (@impairs) => { Nothing };
     (@impairs $impairs:expr) => { $impairs };
 }
@@ -85,18 +92,21 @@ catalogue! {
     PeerUnreachable("peer-unreachable", Degraded, "`raft.peers` has an address without a node") {
         remedy: "start the node there, let UDP pass to it, or correct the address",
         command: OnNode(CHECK_CONFIG),
+        is_mutual: true,
     }
     /// `raft.peers` or `raft.founders` names different founders on two nodes.
     FoundersDiffer("founders-differ", Degraded, "it expects other founders than another node") {
         remedy: "name the same nodes, or set the same number, on every node",
         command: OnNode(CHECK_CONFIG),
         explains: &[NotFounded],
+        is_mutual: true,
     }
     /// A name in `raft.peers` resolves to several nodes, or all names resolve to this node.
     FoundersUnset("founders-unset", Degraded, "its settings do not determine the founders") {
         remedy: "set `raft.founders` on every node",
         command: OnNode(CHECK_CONFIG),
         explains: &[NotFounded],
+        is_mutual: true,
     }
     /// The data directory is empty, no cluster was found, and no operator has asked for a new one.
     FoundingOff("founding-off", Degraded, "it finds no cluster, and may found none") {
@@ -106,6 +116,7 @@ catalogue! {
         actions: &[UseOwnDataDir],
         last_resorts: &[RestoreBackup],
         explains: &[NotFounded],
+        is_mutual: true,
     }
     /// Two nodes belong to different clusters under one certificate authority.
     OtherFounding("other-founding", Degraded, "two histories: it has met a node of another cluster with the same authority") {
@@ -113,12 +124,14 @@ catalogue! {
         command: OnNode("rivven-node status --node"),
         actions: &[StopOtherCluster],
         explains: &[DuplicateNodeId, GossipBlocked, FollowerStalled, PartitionsLeaderless, PartitionsUnderReplicated],
+        is_mutual: true,
     }
     /// The cluster was recovered from another node, which discarded the history in a data directory.
     ClusterRecovered("cluster-recovered", Degraded, "a data directory dates from before the recovery") {
         remedy: "stop that node, run `rivven-node reset --data-dir DIR`, which keeps its records, and start it",
         command: OnNode("rivven-node status --node"),
         explains: &[InstanceFenced, MemberRemoved, DuplicateNodeId, FollowerStalled],
+        is_mutual: true,
     }
 
     // Members
@@ -215,6 +228,7 @@ catalogue! {
         command: Anywhere("rivven-node doctor"),
         impairs: Voting,
         explains: &[NoQuorum, Election, LeaseNotRenewed],
+        is_mutual: true,
     }
     /// A node was briefly unreachable four times within 12 s, or once every 7 s over a longer period. The node now
     /// leads only what no other node can lead.
@@ -299,6 +313,7 @@ catalogue! {
         command: Anywhere(REPLACE),
         actions: &[ResetDataDir],
         explains: &[RaftStopped, FollowerStalled],
+        is_mutual: true,
     }
 
     // Disk
@@ -405,11 +420,6 @@ catalogue! {
         actions: &[UseOwnDataDir, UseOwnStore, EmptyStore],
         impairs: Both,
     }
-    /// The data plane has kept data that a leader lacked, and that may have been acknowledged.
-    DataSetAside("data-set-aside", Degraded, "it has set aside data that its leader lacks") {
-        remedy: "append that data again or drop it, with the commands that the message names",
-        command: OnNode("rivven-node status --node"),
-    }
     /// A call of the data plane does not return, so its partition may not be served.
     DutyHung("duty-hung", Unhealthy, "a call of its data plane hangs") {
         remedy: "check the program and its disk; after the time limit of the data plane the replica fails",
@@ -432,17 +442,6 @@ catalogue! {
         remedy: "enlarge the volume, or keep fewer records",
         command: OnNode("df -h"),
         actions: &[FreeSpace],
-    }
-    /// `x-retention-ms` or `x-retention-bytes` is no whole number, so it deletes nothing.
-    RetentionIgnored("retention-ignored", Healthy, "a limit of retention is ignored") {
-        remedy: "set `retention-time` or `retention-size` instead",
-        command: Anywhere("rivven-node topic list"),
-    }
-    /// A worker does not take the partitions that are assigned to it. Or a group has members and records wait in a
-    /// partition, but the group has committed none of these records for five minutes.
-    GroupStalled("group-stalled", Healthy, "a consumer group makes no progress") {
-        remedy: "restart the worker that hangs",
-        command: Anywhere("rivven-node group list"),
     }
     /// A topic was created with one replica, although the cluster has more nodes.
     SingleReplica("single-replica", Healthy, "a topic has 1 replica") {
@@ -503,6 +502,7 @@ catalogue! {
     AuthorityMayNotSign("authority-may-not-sign", Degraded, "its authority may not sign certificates") {
         remedy: "issue the certificate of the authority again with that usage",
         command: OnNode("rivven-node status --node"),
+        is_mutual: true,
     }
     /// The members do not trust the same certificate authorities, so they admit different certificates.
     AuthoritiesDiffer("authorities-differ", Degraded, "it trusts other certificate authorities") {
@@ -552,27 +552,12 @@ catalogue! {
         command: Anywhere("rivven-node feature list"),
     }
 
-    // States of the program
+    // List of the states of the program
 
     /// A state of `rivven-state` takes no commands: it has no quorum, no leader, or no replica that applies them.
     StateUnavailable("state-unavailable", Unhealthy, "a state takes no commands") {
         remedy: "resolve the problems of its replicas",
         command: Anywhere(WATCH),
-    }
-    /// The node's replica of a state has stopped. Possible causes: the program's code for the state has failed
-    /// or panicked, the program is too old for the state, or the state's files are old copies. The rest of the node
-    /// works.
-    StateStopped("state-stopped", Degraded, "its replica of a state has stopped") {
-        remedy: "deploy a program that can apply the command, or skip the command as the message says",
-        command: Anywhere(WATCH),
-        impairs: Voting,
-        explains: &[StateUnavailable],
-    }
-    /// The node's replica of a state starts, joins, is being refilled, or applies commands late.
-    StateBehind("state-behind", Degraded, "its replica of a state is behind") {
-        remedy: "wait; the message names what the replica waits for",
-        command: Anywhere(WATCH),
-        impairs: Voting,
     }
     /// The cluster has a state that the program of this node does not run.
     StateMissing("state-missing", Degraded, "it does not run a state") {
@@ -580,29 +565,6 @@ catalogue! {
         command: Anywhere(WATCH),
         impairs: Voting,
         explains: &[StateUnavailable],
-    }
-    /// The node's replica of a state differs from other replicas. If a majority of the voters agrees, the replica that
-    /// differs is replaced by a copy from that majority.
-    StateDiffers("state-differs", Degraded, "its replica of a state differs from others") {
-        remedy: "make `apply` and the state's image (its snapshot) depend only on the commands. If no majority agrees, move the data of the wrong replica away",
-        command: Anywhere(WATCH),
-    }
-    /// The node cannot write an image (a snapshot) of a state. Its replica keeps serving, but backups, refills and
-    /// comparisons of replicas need the image.
-    StateImageFailed("state-image-failed", Degraded, "it cannot write an image of a state") {
-        remedy: "repair the method or the disk that the message names. If the state is kept in memory, its log grows until then",
-        command: Anywhere(WATCH),
-    }
-    /// A timer or an effect of a state fails again and again on the node that leads the state. Commands and queries go on.
-    StateWorkFailed("state-work-failed", Degraded, "a timer or an effect of a state fails") {
-        remedy: "mend the method, or the system that it calls; the node tries again",
-        command: Anywhere(WATCH),
-    }
-    /// The node's replica of a state was replaced by a copy. The earlier replica was damaged, had failed, differed from
-    /// the others, or belonged to another state. Its data is kept in a directory that the message names.
-    StateRefilled("state-refilled", Healthy, "its replica of a state was refilled") {
-        remedy: "make sure that the state lacks nothing of the earlier data. Then delete the directory with the earlier data",
-        command: Anywhere(WATCH),
     }
     /// The program of this node has a newer version of a state than another member can read.
     StateUpgradePending("state-upgrade-pending", Healthy, "a new version of a state is not in use yet") {
@@ -634,7 +596,7 @@ catalogue! {
         command: OnNode("prlimit --pid PID --nofile=65536"),
         actions: &[RaiseFileLimit],
         impairs: Voting,
-        explains: &[SnapshotNotWritten, BackupFailed, AuditFailed, ReplicaFailed, PlaneImpaired, StateImageFailed],
+        explains: &[SnapshotNotWritten, BackupFailed, AuditFailed, ReplicaFailed, PlaneImpaired],
     }
 
     // Backups
@@ -671,11 +633,6 @@ catalogue! {
     ShardsNotServed("shards-not-served", Degraded, "it does not serve some shards") {
         remedy: "do what the message says; the node tries again by itself",
         command: OnNode("rivven-node status --node"),
-    }
-    /// The consumers of a group have failed three times or more to process some records. They repeat each after a growing pause.
-    ItemsFailing("items-failing", Degraded, "some records keep failing") {
-        remedy: "correct the consumer or the system that it calls, or let it move such records to a topic of dead letters",
-        command: Anywhere("rivven-node group list"),
     }
     /// A readiness check of the node has failed for some seconds, so a load balancer sends it no requests. The cluster is unhealthy if no node is ready.
     NodeNotReady("node-not-ready", Degraded, "it is not ready") {

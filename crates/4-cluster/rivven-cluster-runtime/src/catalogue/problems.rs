@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
-use rivven_types::{NodeId, internal::lock};
+use rivven_types::{Explain, NodeId, internal::lock};
 
 use crate::{Problem, ProblemKind};
 
 /// Problems that an operator must fix, by code or by another key.
 #[derive(Debug)]
-pub struct Problems<K = &'static str> {
+pub struct Problems<K = String> {
     node_id: NodeId,
     known: Mutex<BTreeMap<K, Problem>>,
 }
@@ -28,7 +28,7 @@ impl<K: Ord> Problems<K> {
             return;
         };
         if known.get(&key) != Some(&problem) {
-            let Problem { code, message } = &problem;
+            let Problem { code, message, .. } = &problem;
             tracing::error!(
                 node_id = self.node_id,
                 code,
@@ -47,12 +47,16 @@ impl<K: Ord> Problems<K> {
 impl Problems {
     /// Records the problem `kind` with a message that names cause and remedy, or clears it.
     pub fn note(&self, kind: ProblemKind, message: Option<String>) {
-        self.set(kind.code(), message.map(|message| Problem::new(kind, message)));
+        self.set(
+            kind.code().to_owned(),
+            message.map(|message| Problem::new(kind, message)),
+        );
     }
 
     /// Records an error that keeps the node from taking part, under the code of that error.
-    pub fn note_error(&self, code: &'static str, error: &impl ToString) {
-        self.set(code, Some(Problem::of_error(code, error.to_string())));
+    pub fn note_error(&self, error: &impl Explain) {
+        let problem = Problem::from(error.explain());
+        self.set(problem.code.clone(), Some(problem));
     }
 
     /// Whether a problem of `kind` is recorded.

@@ -12,7 +12,10 @@ use std::{
 
 use rivven_transport::{Lifecycle, Router, TaskGroup};
 
-use crate::status::services::{ServiceFinding, ServiceReport, ServiceSurvey};
+use crate::{
+    FindingKind,
+    status::services::{ServiceFinding, ServiceReport, ServiceSurvey},
+};
 
 /// Future that the asynchronous methods of a [`Service`] return. Create it with `Box::pin(async move { .. })`.
 pub type ServiceFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -44,6 +47,32 @@ pub trait Service: Send + Sync + 'static {
     /// A message with cause and remedy. The service is then not added, and a node that is starting does not start.
     fn start_on(self: Arc<Self>, _node: &ServiceNode) -> Result<(), String> {
         Ok(())
+    }
+
+    /// Kinds of the findings that the service declares as constants. Default: none. The node calls this method once.
+    ///
+    /// With them, this node also explains a finding of which another node sends only the code and the message.
+    fn finding_kinds(&self) -> &'static [FindingKind] {
+        &[]
+    }
+
+    /// Whether the cluster's Raft log refers to the service's data. Such a service starts first, hands over last, and a
+    /// backup fails without its parts.
+    #[doc(hidden)]
+    fn is_required(&self) -> bool {
+        false
+    }
+
+    /// Whether the service stores records, which a backup of the node lacks.
+    #[doc(hidden)]
+    fn stores_records(&self) -> bool {
+        false
+    }
+
+    /// Whether the service saves the records and copies the directory, as the settings of `backup` ask.
+    #[doc(hidden)]
+    fn schedules_backups(&self) -> bool {
+        false
     }
 
     /// Returns the status rows, findings and readiness of the service on this node. Called about once a second, and for

@@ -18,14 +18,14 @@ use rivven_transport::{LocalIdentity, Router, TaskGroup};
 use rivven_types::{NodeId, internal::lock};
 use tokio::runtime::Handle;
 
-pub(crate) use self::backup::States;
+pub use self::backup::BackupStates;
 use self::{
     backup::{Assembler, WithParts},
     guard::{Guarded, MAX_CAUSE_BYTES, Method},
 };
 use super::service::{Service, ServiceNode};
 use crate::{
-    BuiltInRows, Check, StartError,
+    BuiltInRows, Check, FindingKind, StartError,
     status::services::{ServiceFinding, ServiceStatus, ServiceSurvey, is_name, shorten},
 };
 
@@ -33,9 +33,6 @@ use crate::{
 const MAX_SERVICES: usize = 16;
 
 const MAX_NAME_BYTES: usize = 32;
-
-/// Name of the service that runs the replicated states. The cluster's Raft log refers to its data.
-const STATES_SERVICE: &str = "rivven-state";
 
 /// Maximum number of warnings of one service in the report of a shutdown.
 const MAX_WARNINGS: usize = 32;
@@ -54,6 +51,8 @@ pub struct Reports {
     pub tables: Vec<ServiceStatus>,
     /// Problems that the services report.
     pub findings: Vec<ServiceFinding>,
+    /// Kinds of `findings`, as far as the services have declared them.
+    pub kinds: Vec<FindingKind>,
     /// Readiness checks of the services.
     pub checks: Vec<Check>,
     /// Those of `checks` that fail, although their service reports no problem.
@@ -129,13 +128,10 @@ impl Services {
 
     /// Adds a service.
     ///
-    /// Set `is_required` if the cluster's Raft log refers to the service's data. A backup then fails if it cannot get
-    /// the data of this service.
-    ///
     /// # Errors
     /// The service's name is invalid or already in use, the node has too many services, or the node has stopped.
-    pub fn add(&self, service: Arc<dyn Service>, is_required: bool) -> Result<(), StartError> {
-        let guarded = Guarded::new(service, is_required, self.is_simulated, self.runtime.clone());
+    pub fn add(&self, service: Arc<dyn Service>) -> Result<(), StartError> {
+        let guarded = Guarded::new(service, self.is_simulated, self.runtime.clone());
         let mut registered = lock(&self.registered);
         registered.check(&guarded.name)?;
         registered.services.push(Arc::new(guarded));
@@ -158,11 +154,7 @@ impl Services {
             tasks,
             cluster,
         };
-        let guard = |service| {
-            let mut guarded = Guarded::new(service, false, self.is_simulated, self.runtime.clone());
-            guarded.is_required = guarded.name == STATES_SERVICE;
-            guarded
-        };
+        let guard = |service| Guarded::new(service, self.is_simulated, self.runtime.clone());
         let mut services = Vec::from_iter(services.into_iter().map(guard));
         // The states start first, because the tasks of another service may call them at once.
         services.sort_by_key(|guarded| !guarded.is_required);
@@ -208,6 +200,8 @@ impl Services {
                 .iter()
                 .filter(|check| !check.ok && report.findings.is_empty());
             reports.unexplained_checks.extend(failed.cloned());
+            let kinds = report.findings.iter().filter_map(|finding| finding.kind);
+            reports.kinds.extend(kinds);
             reports.findings.extend(report.findings);
             reports.checks.extend(report.checks);
             reports.built_in.merge(report.built_in, guarded.is_required);
@@ -255,14 +249,14 @@ impl Services {
     pub(crate) async fn add_parts(
         &self,
         backup: Backup,
-        states: States,
+        states: BackupStates,
         is_stale: bool,
         within: Duration,
     ) -> Result<WithParts, String> {
         let mut services = self.list();
         let assembler = match states {
-            States::All | States::Available => &self.whole,
-            States::None => {
+            BackupStates::All | BackupStates::Available => &self.whole,
+            BackupStates::None => {
                 services.retain(|guarded| !guarded.is_required);
                 &self.reduced
             }
@@ -337,9 +331,24 @@ impl Services {
         drop(services);
     }
 
-    /// Whether the service `name` was added.
-    pub(crate) fn has(&self, name: &str) -> bool {
-        self.list().iter().any(|guarded| guarded.name == name)
+    /// Kinds of the findings that the services declare.
+    pub fn finding_kinds(&self) -> Vec<FindingKind> {
+        let services = self.list();
+        services
+            .iter()
+            .flat_map(|guarded| guarded.finding_kinds)
+            .copied()
+            .collect()
+    }
+
+    /// Whether a service stores records.
+    pub(crate) fn stores_records(&self) -> bool {
+        self.list().iter().any(|guarded| guarded.stores_records)
+    }
+
+    /// Whether a service runs the scheduled backups of records.
+    pub(crate) fn schedules_backups(&self) -> bool {
+        self.list().iter().any(|guarded| guarded.schedules_backups)
     }
 
     fn list(&self) -> Vec<Arc<Guarded>> {

@@ -2,7 +2,7 @@
 
 use rivven_cluster_config::settings::Rule;
 use rivven_transport::{LocalIdentity, Rejection};
-use rivven_types::NodeId;
+use rivven_types::{NodeId, codes};
 
 use super::{Founding, Instances, Report, View};
 use crate::{Problem, ProblemKind};
@@ -32,7 +32,7 @@ pub(super) fn decide(
     findings: &Findings,
     (proposer, founding): (NodeId, &Founding),
 ) -> Result<Decision, Rejection> {
-    let refuse = |problem: Problem| Err(Rejection::new(problem.code, problem.message));
+    let refuse = |problem: Problem| Err(Rejection::from(problem));
     match accepted {
         Some(accepted) if accepted.is_same(founding) => return Ok(Decision::AlreadyAccepted),
         Some(accepted) => return refuse(other_founding(local.node, accepted, proposer, founding)),
@@ -40,15 +40,15 @@ pub(super) fn decide(
     }
     let looking = "this node has not contacted every address yet; ask again";
     let Some(report) = findings.report.as_ref().filter(|_| findings.looked) else {
-        return Err(Rejection::new("founders-unknown", looking));
+        return Err(Rejection::new(codes::FOUNDERS_UNKNOWN, looking));
     };
     if report.joins {
         let text = "this node has found an existing cluster and asks to join it; ask again";
-        return Err(Rejection::new("founders-unknown", text));
+        return Err(Rejection::new(codes::FOUNDERS_UNKNOWN, text));
     }
     if founding.lowest() != Some(proposer) {
         let text = format!("node {proposer} is not the lowest id of the founding it proposes");
-        return Err(Rejection::new("not-lowest", text));
+        return Err(Rejection::new(codes::NOT_LOWEST, text));
     }
     let proposed = founding.instances();
     match (report.rule, &findings.resolved) {
@@ -66,7 +66,7 @@ pub(super) fn decide(
             let theirs = Rule::Count(proposed.len() as u64);
             refuse(rules_differ((local.node, rule), (proposer, theirs)))
         }
-        (Rule::Peers | Rule::Never, None) => Err(Rejection::new("founders-unknown", looking)),
+        (Rule::Peers | Rule::Never, None) => Err(Rejection::new(codes::FOUNDERS_UNKNOWN, looking)),
         (Rule::Peers | Rule::Never, Some(resolved)) if *resolved == proposed => Ok(Decision::Accept),
         (Rule::Peers | Rule::Never, Some(resolved)) => {
             refuse(differ(local.node, resolved, proposer, &proposed))

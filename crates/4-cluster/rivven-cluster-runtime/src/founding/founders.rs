@@ -12,7 +12,7 @@ use std::{
 
 use rivven_transport::{LocalIdentity, Rejection, Router, TaskGroup};
 use rivven_transport_rpc::internal::unix_ms;
-use rivven_types::{NodeId, internal::lock};
+use rivven_types::{Explanation, NodeId, codes, internal::lock};
 use tokio::{
     sync::{Notify, watch},
     time::Instant,
@@ -317,7 +317,12 @@ impl Founders {
         let accepting = self
             .tasks
             .spawn(async move { this.accept(proposer, founding).await });
-        let stopping = || Rejection::new("stopping", "this node is stopping; ask again when it is back");
+        let stopping = || {
+            Rejection::new(
+                codes::STOPPING,
+                "this node is stopping; ask again when it is back",
+            )
+        };
         accepting.await.ok().flatten().unwrap_or_else(|| Err(stopping()))
     }
 
@@ -345,12 +350,12 @@ impl Founders {
                 Some(accepted) if accepted.is_same(&founding) => Ok(()),
                 Some(accepted) => {
                     let problem = other_founding(this.local.node, &accepted, this.local.node, &founding);
-                    Err(Rejection::new(problem.code, problem.message))
+                    Err(Rejection::from(problem))
                 }
                 None => this.keep(founding).await,
             }
         });
-        let stopping = || Rejection::new("stopping", "this node is stopping");
+        let stopping = || Rejection::new(codes::STOPPING, "this node is stopping");
         accepting.await.ok().flatten().unwrap_or_else(|| Err(stopping()))
     }
 
@@ -365,13 +370,11 @@ impl Founders {
             .unwrap_or_else(|error| Err(io::Error::other(error.to_string())))
             .map_err(|cause| {
                 let (code, remedy) = match rivven_disk::is_full(&cause) {
-                    true => ("disk-full", "make room"),
-                    false => ("data-file-unusable", "make it writable"),
+                    true => (codes::DISK_FULL, "make room"),
+                    false => (codes::DATA_FILE_UNUSABLE, "make it writable"),
                 };
-                Rejection::new(
-                    code,
-                    format!("cannot write {}: {cause}; {remedy}", self.path.display()),
-                )
+                let cause = format!("cannot write {}: {cause}", self.path.display());
+                Rejection::from(Explanation::new(code, cause).with_remedy(remedy))
             })?;
         tracing::info!(
             node_id = self.local.node,

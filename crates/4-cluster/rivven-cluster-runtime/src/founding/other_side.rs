@@ -22,7 +22,7 @@ pub struct Sides {
     pub abandoned: BTreeSet<NodeId>,
     /// Running peers of a recovered cluster that gave up the history of this node.
     pub recovered: BTreeSet<NodeId>,
-    /// Such recovered peers that have stopped since. Empty from an earlier release.
+    /// Such recovered peers that have stopped since.
     pub stopped_recovered: BTreeSet<NodeId>,
 }
 

@@ -41,7 +41,7 @@ pub(crate) struct Planner<'a> {
 pub(crate) struct PeerReply {
     pub(crate) instance: InstanceId,
     pub(crate) view: View,
-    /// `None` for nodes of earlier releases.
+    /// `None` until the node has begun its discovery.
     pub(crate) report: Option<Report>,
     pub(crate) permit: PermitState,
 }

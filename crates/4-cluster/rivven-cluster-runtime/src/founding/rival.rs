@@ -36,25 +36,13 @@ pub(crate) enum Reported {
     Summary(Summary),
     /// Raft has not started on the node, so the node knows neither the members nor a leader yet.
     Starting,
-    /// The node runs an earlier release, which reports no [`Summary`].
-    Nothing,
 }
 
 impl Reported {
-    /// Interprets the answer of a node. `is_started` says whether Raft runs on that node.
-    pub(crate) const fn of(summary: Option<Summary>, is_started: bool) -> Self {
-        match summary {
-            Some(summary) => Self::Summary(summary),
-            None if is_started => Self::Nothing,
-            None => Self::Starting,
-        }
-    }
-
     const fn lacks_leader(self) -> bool {
         match self {
             Self::Summary(summary) => !summary.has_leader,
             Self::Starting => true,
-            Self::Nothing => false,
         }
     }
 }
@@ -81,10 +69,6 @@ impl History {
                 theirs.has_leader && (mine.members, age(self)) < (theirs.members, age(other))
             }
             Reported::Starting => false,
-            // The other cluster has not reported its size, so it may be just one leftover node. Such a node must not
-            // stop a larger cluster. This cluster therefore stops serving only if it is a single node too, and is the
-            // newer of the two clusters.
-            Reported::Nothing => mine.members == 1 && self.id.unix_ms() > other.id.unix_ms(),
         }
     }
 
@@ -98,7 +82,7 @@ impl History {
                 "members: {}, keys: {}, log entries: {}",
                 summary.members, summary.keys, summary.entries
             ),
-            Reported::Starting | Reported::Nothing => "size unknown".to_owned(),
+            Reported::Starting => "size unknown".to_owned(),
         };
         format!("founding {} ({age}, {size})", self.id)
     }
@@ -255,7 +239,7 @@ mod tests {
             entries: 0,
             keys: 0,
         });
-        let reported = Reported::of(summary, true);
+        let reported = summary.map_or(Reported::Starting, Reported::Summary);
         History { id, reported }
     }
 
@@ -296,14 +280,14 @@ mod tests {
     #[test]
     fn a_leftover_node_that_is_still_starting_stops_no_cluster() {
         let mut meeting = Meeting::new();
-        assert!(!meeting.gives_way(Duration::ZERO, Reported::of(None, false)));
+        assert!(!meeting.gives_way(Duration::ZERO, Reported::Starting));
         assert!(!meeting.gives_way(Duration::from_secs(1), three_members(false)));
     }
 
     #[test]
     fn a_cluster_gives_way_during_a_restart_in_the_other_cluster_but_not_for_ever() {
         let mut meeting = Meeting::new();
-        let starting = Reported::of(None, false);
+        let starting = Reported::Starting;
         assert!(meeting.gives_way(Duration::ZERO, three_members(true)));
         assert!(meeting.gives_way(Duration::from_secs(1), starting));
         assert!(!meeting.gives_way(STOPPED_AFTER, starting));
@@ -323,7 +307,6 @@ mod tests {
             history(Some(1), Some((5, false))),
             (false, false),
         );
-        check(led(Some(2), 1), history(None, None), (true, false));
         check(led(Some(2), 3), history(None, None), (false, false));
     }
 }

@@ -5,7 +5,7 @@ use rivven_raft::{
     Outcome, RaftNode,
     membership::{MemberChange, MemberChanged, MemberError, MemberOptions, MembershipPlan, MembershipView},
 };
-use rivven_types::NodeId;
+use rivven_types::{NodeId, explain};
 
 use crate::{context::Context, raft_handle::RaftHandle};
 
@@ -14,18 +14,12 @@ use crate::{context::Context, raft_handle::RaftHandle};
 #[non_exhaustive]
 pub enum MembershipError {
     /// The cluster is not founded yet, or this node is stopping. Not done; wait, or ask another node.
-    #[error("this node cannot say who belongs to the cluster: {cause}")]
     NotReady {
         /// Condition that the node waits for.
         cause: String,
     },
     /// The node holds the only in-sync replica of some partitions. Not done; wait until other replicas are in sync,
     /// drain the node first, or force the change with a reason, which gives up the data of those partitions.
-    #[error(
-        "node {node} has the only replica in sync of {partitions} partitions; wait until others are in sync, drain \
-         the node first with the weight 0, or force the change with a reason, which leaves them without a \
-         leader, and loses their data unless its storage returns"
-    )]
     SoleReplica {
         /// Node to remove.
         node: NodeId,
@@ -34,10 +28,6 @@ pub enum MembershipError {
     },
     /// The node has a replica of a state of `rivven-state` that another member lacks. Not done; deploy the state there, or
     /// force the change with a reason.
-    #[error(
-        "node {node} runs state {name} and node {lacking} does not, so the state could lose its quorum or its only copy; \
-         deploy it on all nodes first, or force the change with a reason"
-    )]
     StateAtRisk {
         /// Node to remove.
         node: NodeId,
@@ -60,16 +50,24 @@ impl MembershipError {
             Self::Raft(error) => error.outcome(),
         }
     }
+}
 
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &str {
-        match self {
-            Self::NotReady { .. } => "not-ready",
-            Self::SoleReplica { .. } => "sole-replica",
-            Self::StateAtRisk { .. } => "state-at-risk",
-            Self::Raft(error) => error.code(),
-        }
+explain! {
+    impl MembershipError -> &str, Outcome {
+        Self::NotReady { cause } => NOT_READY("this node cannot say who belongs to the cluster: {cause}"),
+        Self::SoleReplica { node, partitions } =>
+            SOLE_REPLICA("node {node} has the only replica in sync of {partitions} partitions")
+            remedy(
+                "wait until others are in sync, drain the node first with the weight 0, or force the \
+                 change with a reason, which leaves them without a leader, and loses their data unless \
+                 its storage returns",
+            ),
+        Self::StateAtRisk { node, name, lacking } => STATE_AT_RISK(
+                "node {node} runs state {name} and node {lacking} does not, so the state could lose its \
+                 quorum or its only copy",
+            )
+            remedy("deploy it on all nodes first, or force the change with a reason"),
+        Self::Raft(error) => from(error),
     }
 }
 

@@ -5,7 +5,7 @@
 //! their founding ids in a *greeting*. A running node never changes its founding once it has accepted one. The result
 //! of the greeting is therefore cached until one of the two nodes restarts.
 //!
-//! Both the caller and the callee run the check. It therefore works even if one of the two runs an earlier release.
+//! Both the caller and the callee run the check.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +22,7 @@ use rivven_transport::{
     identity::Role, methods,
 };
 use rivven_transport_rpc::internal::failures;
-use rivven_types::{BootEpoch, InstanceId, NodeId, internal::lock};
+use rivven_types::{BootEpoch, InstanceId, NodeId, codes, internal::lock};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -31,7 +31,7 @@ use crate::{
     admission::{JOIN_METHOD, check_named},
     context::Context,
     founding::{
-        Founders, FoundingId, Introduce, MAX_MESSAGE, Starts, View,
+        Founders, FoundingId, MAX_MESSAGE, Starts, View,
         rival::{History, Reported, Summary, TOLD_FOR},
     },
     raft_handle::RaftHandle,
@@ -65,7 +65,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const _: () = assert!(RIVAL_INTERVAL.as_millis() + TIMEOUT.as_millis() < TOLD_FOR.as_millis());
 
 methods! {
-    /// Call that exchanges [`Greeting`]s. Nodes of earlier releases know only [`Introduce`].
+    /// Call that exchanges [`Greeting`]s.
     Greet = 0x0240, "cluster.greet", Control, MAX_MESSAGE => MAX_MESSAGE, Greeting => Greeting;
     /// Call by which a member tells the leader to refuse requests from applications. The member sends it after meeting
     /// a separately founded cluster that takes precedence. The argument is a message that compares the two clusters.
@@ -110,7 +110,7 @@ impl PeerCheck {
     /// Creates the check, and registers the handlers that answer greetings.
     ///
     /// Call this before the transport starts. Otherwise a peer could find the greeting method unknown, and conclude
-    /// that this node runs an earlier release.
+    /// that this node has no data directory.
     pub fn serve(router: &Router, founders: &Arc<Founders>, starts: &Arc<Starts>) -> Arc<Self> {
         let check = Arc::new(Self {
             founders: Arc::clone(founders),
@@ -263,7 +263,8 @@ impl PeerCheck {
                 founding.await?;
             }
             let raft = upgrade(&this.raft);
-            let raft = raft.ok_or_else(|| Rejection::new("no-leader", "this node is not a member yet"))?;
+            let raft =
+                raft.ok_or_else(|| Rejection::new(codes::NO_LEADER, "this node is not a member yet"))?;
             check_named(node, &this.founders, &raft).await
         };
         Some(verdict.boxed())
@@ -294,7 +295,7 @@ impl PeerCheck {
         let verdict = async move {
             let unknown = |cause: String| {
                 let text = format!("the founding of the caller is not known yet: {cause}; call again");
-                Rejection::new("founding-unknown", text)
+                Rejection::new(codes::FOUNDING_UNKNOWN, text)
             };
             let theirs = this.greet(&transport, peer.node, deadline).await;
             let theirs = theirs.map_err(|error| unknown(error.to_string()))?;
@@ -345,9 +346,9 @@ impl PeerCheck {
         let mine = self.greeting(node);
         let ctx = CallCtx::until(deadline);
         let theirs = match transport.call::<Greet>(node, &mine, ctx).await {
-            Err(error) if error.code() == "unknown-method" => {
-                introduce(transport, node, &mine.view, ctx).await?
-            }
+            // A node answers greetings before it opens its port. So this peer is a program that merely uses a node's
+            // certificate, and has no data directory.
+            Err(error) if error.code() == codes::UNKNOWN_METHOD => return Ok(None),
             answer => answer?,
         };
         let peer = PeerIdentity {
@@ -358,7 +359,7 @@ impl PeerCheck {
         let id = self.learn(peer, &theirs);
         Ok(id.map(|id| History {
             id,
-            reported: Reported::of(theirs.summary, theirs.is_started),
+            reported: theirs.summary.map_or(Reported::Starting, Reported::Summary),
         }))
     }
 
@@ -405,34 +406,6 @@ impl PeerCheck {
         }
         Some(founding.id)
     }
-}
-
-/// Greets a connected node that runs an earlier release, using the older `Introduce` call.
-async fn introduce(
-    transport: &Transport,
-    node: NodeId,
-    mine: &View,
-    ctx: CallCtx,
-) -> Result<Greeting, CallError> {
-    let before = transport.peer(node);
-    let view = match transport.call::<Introduce>(node, mine, ctx).await {
-        // Every real node knows `Greet` or `Introduce`, and this peer knows neither. So the peer is a program that
-        // merely uses a node's certificate, and has no data directory. Treat it as not belonging to a cluster yet.
-        Err(error) if error.code() == "unknown-method" => View::Looking,
-        answer => answer?,
-    };
-    let peer = before.filter(|before| transport.peer(node).as_ref() == Some(before));
-    let peer = peer.ok_or_else(|| CallError::NotSent {
-        cause: format!("node {node} has just restarted"),
-    })?;
-    Ok(Greeting {
-        instance: peer.instance,
-        boot_epoch: peer.boot_epoch,
-        view,
-        is_started: true,
-        registered: None,
-        summary: None,
-    })
 }
 
 fn registered(published: &Published, node: NodeId) -> Option<(InstanceId, BootEpoch)> {

@@ -10,10 +10,9 @@ use futures_util::future::join_all;
 use rivven_cluster_client::Refusal;
 use rivven_cluster_metadata::published::Published;
 use rivven_partition::NodeStatus;
-use rivven_raft::{RaftNode, internal::ClusterHooks as _};
+use rivven_raft::RaftNode;
 use rivven_swim::{MemberEvent, MemberState, MemberView};
 use rivven_transport::{LocalIdentity, PeerStatus, Transport};
-use rivven_transport_rpc::internal::TransportParts as _;
 use rivven_types::{InstanceId, NodeId, PeerAddr, internal::Backoff};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_until};
 

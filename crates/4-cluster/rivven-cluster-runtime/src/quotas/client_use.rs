@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use rivven_cluster_client::ReadError;
 use rivven_cluster_metadata::{machine::kv_quotas, published::Published};
-use rivven_raft::{Consistency, RaftNode};
+use rivven_raft::Consistency;
 
 use super::{quotas, total};
 use crate::{Resources, TotalUse, raft_handle::RaftHandle};
@@ -22,12 +22,6 @@ pub struct ClientUse {
     pub quota: Resources,
     /// Use and limit of the whole cluster.
     pub total: TotalUse,
-}
-
-/// Whether quotas of clients apply, which needs level 4 of the feature `rivven`.
-#[must_use]
-pub fn limits_clients(raft: &RaftHandle) -> bool {
-    raft.get().is_some_and(RaftNode::limits_clients)
 }
 
 /// Use and quota of each client, as this node has applied them.

@@ -5,13 +5,8 @@ mod release;
 
 use std::{sync::Mutex, time::Duration};
 
-use rivven_cluster_metadata::{
-    machine::ClusterState,
-    memory::{MemoryCommand, MemoryLimit},
-    op::Op,
-    published::Published,
-};
-use rivven_raft::{RaftNode, features::RIVVEN_FEATURE, sessions::ProposeOptions};
+use rivven_cluster_metadata::{machine::ClusterState, memory::MemoryLimit, op::Op, published::Published};
+use rivven_raft::{RaftNode, sessions::ProposeOptions};
 use rivven_transport_rpc::admission::Admission;
 use rivven_types::{NodeId, internal::lock};
 use tokio::time::sleep;
@@ -117,8 +112,7 @@ async fn record(
         // A node that joins becomes a voter soon, or never.
         return own.is_none() || status.voters.contains(&status.node_id);
     }
-    let level = node.finalized_features().await.get(RIVVEN_FEATURE).copied();
-    if status.leader.is_none() || level < Some(MemoryCommand::LEVEL) {
+    if status.leader.is_none() {
         return false;
     }
     for command in commands {

@@ -13,10 +13,10 @@ use rivven_cluster_metadata::{
 };
 use rivven_raft::{
     Consistency,
-    internal::ClusterHooks as _,
     keys::{KeyRange, KvStore, KvUpdate, KvWatch, KvWatchError, WatchFrom},
     sessions::ProposeOptions,
 };
+use rivven_transport::identity::Rights;
 
 use super::RaftHandle;
 
@@ -44,8 +44,8 @@ impl KvNode for RaftHandle {
         async move { Ok(Self::read(self, consistency, timeout, read).await?.applied_index) }.boxed()
     }
 
-    fn knows_owners(&self) -> bool {
-        self.get().is_some_and(rivven_raft::RaftNode::limits_clients)
+    fn on_behalf_of(&self, rights: Rights) -> Arc<dyn KvNode> {
+        Self::on_behalf_of(self, rights)
     }
 
     fn kept_store(&self, store: &KvStore, revision: u64) -> Option<KvStore> {

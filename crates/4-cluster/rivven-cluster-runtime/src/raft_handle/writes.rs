@@ -1,7 +1,6 @@
 //! [`RunningWrites`]: the writes that a node waits for before it stops, so that their callers learn the results.
 
 use rivven_transport::{Lifecycle, Work};
-use rivven_transport_rpc::internal::Phases as _;
 
 /// Writes through this node that have no result yet. They go on while the work of the node ends, so they have phases of
 /// their own.

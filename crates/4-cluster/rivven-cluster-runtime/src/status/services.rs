@@ -1,12 +1,15 @@
 //! Reports of a [`Service`](crate::Service): its rows, its findings and its readiness.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+};
 
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::{Check, built_in::BuiltInRows};
-use crate::{Action, HealthState, Problem, ProblemKind};
+use crate::{Action, FindingKind, HealthState, Problem, ProblemKind, catalogue::problem::cause_in};
 
 /// Limits of the report of one service. The reports of all services must fit into one message.
 const MAX_COLUMNS: usize = 16;
@@ -89,10 +92,12 @@ pub struct ServiceFinding {
     pub code: &'static str,
     /// Health state of the cluster while the problem lasts. Use `Healthy` for a mere note.
     pub state: HealthState,
-    /// Cause and remedy, with `; ` between them.
+    /// Cause, followed by the remedy.
     pub message: String,
+    /// Remedy with which `message` ends. Set by [`Self::with_remedy`].
+    pub remedy: Option<String>,
     /// Short title of the problem. If `code` is that of a `ProblemKind`, the default is the title of that kind.
-    /// Otherwise the default is the part of `message` before the first `; `.
+    /// Otherwise the default is the [cause](Self::cause).
     pub title: Option<String>,
     /// Shell command that resolves the problem. If `code` is that of a `ProblemKind`, the default is the command of
     /// that kind. Otherwise the default is a command that shows the status.
@@ -108,6 +113,8 @@ pub struct ServiceFinding {
     /// Whether to hide the finding while the cluster has no leader, because the missing leader is then the real cause.
     /// Default `false`.
     pub needs_leader: bool,
+    /// Kind that the finding was [made of](Self::of). It gives the defaults, as a `ProblemKind` does.
+    pub kind: Option<FindingKind>,
 }
 
 impl ServiceFinding {
@@ -117,21 +124,45 @@ impl ServiceFinding {
             code,
             state,
             message: message.into(),
+            remedy: None,
             title: None,
             command: None,
             actions: Vec::new(),
             nodes: Vec::new(),
             needs_leader: false,
+            kind: None,
         }
     }
 
-    /// Creates a finding of a kind from the catalogue of problems, with the code and health state of that kind.
-    pub fn of(kind: ProblemKind, message: impl Into<String>) -> Self {
-        Self::new(kind.code(), kind.state(), message)
+    /// Creates a finding of a [`ProblemKind`] or of a kind of the service, with the code and health state of that kind.
+    pub fn of(kind: impl Into<FindingKind>, message: impl Into<String>) -> Self {
+        let kind: FindingKind = kind.into();
+        Self {
+            kind: Some(kind),
+            ..Self::new(kind.code, kind.state, message)
+        }
+    }
+
+    /// Adds the remedy to the cause that the finding was created with.
+    #[must_use]
+    pub fn with_remedy(mut self, remedy: impl Display) -> Self {
+        self.message = format!("{}; {remedy}", self.cause());
+        self.remedy = Some(remedy.to_string());
+        self
+    }
+
+    /// [`Self::message`] without [`Self::remedy`].
+    #[must_use]
+    pub fn cause(&self) -> &str {
+        cause_in(&self.message, self.remedy.as_deref())
     }
 
     pub(crate) fn problem(&self) -> Problem {
-        Problem::of_error(self.code, self.message.clone())
+        Problem {
+            code: self.code.to_owned(),
+            message: self.message.clone(),
+            remedy: self.remedy.clone(),
+        }
     }
 
     /// Applies the size limits of a report to `findings`. If there are too many findings, keeps the most severe.
@@ -145,8 +176,12 @@ impl ServiceFinding {
             // Replace an invalid code, because codes become labels of a metric.
             if !is_name(finding.code, MAX_CODE_BYTES, b"-") {
                 finding.code = ProblemKind::ServiceFailed.code();
+                finding.kind = None;
             }
             shorten(&mut finding.message, MAX_MESSAGE_BYTES);
+            finding
+                .remedy
+                .take_if(|remedy| !finding.message.ends_with(remedy.as_str()));
             finding.title.iter_mut().for_each(limit_cell);
             // Drop an overlong command entirely, because running a truncated command could do harm.
             finding

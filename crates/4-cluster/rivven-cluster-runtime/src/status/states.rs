@@ -65,10 +65,9 @@ pub struct StateStatus {
     /// Highest index of a command that this node may have acknowledged. It exceeds `index` while the replica replays
     /// its log.
     ///
-    /// `None` if no upper bound is known, which happens in three cases:
+    /// `None` if no upper bound is known, which happens in two cases:
     /// - The node has crashed, and has not reached a leader since.
     /// - The node does not run the replicated state.
-    /// - The node runs release 0.1.3.
     pub may_have_acknowledged: Option<u64>,
     /// Leader of the state's Raft group, if this node knows one.
     pub leader: Option<NodeId>,

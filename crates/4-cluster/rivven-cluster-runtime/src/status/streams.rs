@@ -34,10 +34,10 @@ pub struct TopicStatus {
     pub lag: u64,
     /// Time of the last backup of the topic's records, in seconds since 1970-01-01 UTC; `None` if there is no backup.
     pub backup_taken_s: Option<u64>,
-    /// Number of partitions of the topic. Nodes of release 0.1.3 or earlier report 0.
+    /// Number of partitions of the topic.
     pub partitions: u32,
     /// Number of partitions for which `records` is complete. A partition's count is complete if its leader knows the
-    /// end of the log. `None` if these figures include a node of release 0.1.3 or earlier.
+    /// end of the log.
     pub counted_partitions: Option<u32>,
 }
 

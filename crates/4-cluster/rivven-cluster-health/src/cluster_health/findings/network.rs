@@ -142,7 +142,7 @@ fn cuts(survey: &Survey) -> BTreeMap<NodeId, BTreeMap<NodeId, Failed<'_>>> {
         .iter()
         .filter_map(|(peer, answer)| match &answer.report {
             Err(NoReport::CutOff(cause)) => Some((survey.asked, *peer, cause)),
-            Ok(_) | Err(NoReport::EarlierRelease | NoReport::Removed(_) | NoReport::Silent(_)) => None,
+            Ok(_) | Err(NoReport::Removed(_) | NoReport::Silent(_)) => None,
         });
     let mut cuts: BTreeMap<NodeId, BTreeMap<NodeId, Failed<'_>>> = BTreeMap::new();
     for (node, peer, cause) in reported.chain(surveyed) {

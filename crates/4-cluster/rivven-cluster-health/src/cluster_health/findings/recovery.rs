@@ -56,9 +56,11 @@ pub(super) fn name_returned(survey: &Survey, causes: &mut Vec<HealthFinding>) {
     let verb = if returned.len() == 1 { "runs" } else { "run" };
     let finding = survey
         .finding(ProblemKind::ClusterRecovered, &returned)
-        .title(format!("two histories: {old} {verb} with data from before the recovery"))
+        .title(format!(
+            "two histories: {old} {verb} with data from before the recovery"
+        ))
         .message(format!(
-            "Old nodes accept writes if they lose contact with this cluster, or run an earlier release. Stop {old}, run \
+            "Old nodes accept writes if they lose contact with this cluster. Stop {old}, run \
              `rivven-node reset --data-dir DIR` there, which keeps the records, and start again."
         ))
         .actions(returned.iter().copied().map(reset));

@@ -25,7 +25,6 @@ fn mixed(survey: &Survey) -> Option<HealthFinding> {
     for (node, answer) in &survey.answers {
         let release = match &answer.report {
             Ok(report) if report.member().is_some() => release(report),
-            Err(NoReport::EarlierRelease) => "an earlier release".to_owned(),
             Ok(_) | Err(NoReport::Removed(_) | NoReport::Silent(_) | NoReport::CutOff(_)) => continue,
         };
         releases.entry(release).or_default().push(*node);

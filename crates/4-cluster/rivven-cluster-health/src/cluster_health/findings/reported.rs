@@ -1,10 +1,12 @@
 //! Findings from the problems that nodes report about themselves.
 
-use rivven_cluster_runtime::{Action, ActionKind, BackupNote, HealthState, ProblemKind, actions_of};
+use rivven_cluster_runtime::{
+    Action, ActionKind, BackupNote, HealthState, Problem, ProblemKind, actions_of, catalogue::kind_of,
+};
 use rivven_types::NodeId;
 
 use crate::{
-    cluster_health::{HealthFinding, HealthProblem, report::NodeReport, survey::Survey},
+    cluster_health::{HealthFinding, report::NodeReport, survey::Survey},
     node_health::shell_quoted,
 };
 
@@ -14,20 +16,6 @@ const SURVEYED: [ProblemKind; 4] = [
     ProblemKind::GossipBlocked,
     ProblemKind::MemberUnreachable,
     ProblemKind::NoQuorum,
-];
-
-/// Problems between nodes: all that report one describe the same fault.
-const MUTUAL: [ProblemKind; 10] = [
-    ProblemKind::AuthorityMayNotSign,
-    ProblemKind::ClusterRecovered,
-    ProblemKind::FoundersDiffer,
-    ProblemKind::FoundersUnset,
-    ProblemKind::FoundingOff,
-    ProblemKind::LinkTooSlow,
-    ProblemKind::OtherFounding,
-    ProblemKind::PeerUnreachable,
-    ProblemKind::ReplicasDiffer,
-    ProblemKind::RetentionIgnored,
 ];
 
 /// Command that shows all that a node knows of its problems.
@@ -45,10 +33,14 @@ pub(super) fn of(survey: &Survey) -> Vec<HealthFinding> {
     let mut findings: Vec<HealthFinding> = Vec::new();
     for (node, report) in reports {
         for problem in &report.problems {
-            let is = |kinds: &[ProblemKind]| problem.kind().is_some_and(|kind| kinds.contains(&kind));
+            if problem.kind().is_some_and(|kind| SURVEYED.contains(&kind)) {
+                continue;
+            }
+            let is_mutual = survey
+                .relations(&problem.code)
+                .is_some_and(|relations| relations.is_mutual);
             let same = findings.iter_mut().find(|found| found.code == problem.code);
-            match same.filter(|_| is(&MUTUAL)) {
-                _ if is(&SURVEYED) => {}
+            match same.filter(|_| is_mutual) {
                 Some(same) if same.nodes.contains(&node) => {}
                 Some(same) => {
                     same.nodes.push(node);
@@ -71,7 +63,7 @@ pub(super) fn of(survey: &Survey) -> Vec<HealthFinding> {
     findings
 }
 
-fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFinding {
+fn finding(survey: &Survey, node: NodeId, problem: &Problem) -> HealthFinding {
     let show_node = |finding: HealthFinding| finding.command(SHOW_NODE).run_on(survey.machine(node));
     let of_service = survey.report(node).and_then(|report| details_of(report, problem));
     let causes = survey.report(node).map(|report| &report.causes);
@@ -99,15 +91,19 @@ fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFind
             nodes: vec![node],
             ..of_service.cloned().unwrap_or_default()
         },
-        // An error, or a problem of a later release. Messages begin with the cause.
+        None if let Some(kind) = kind_of(&problem.code, &survey.service_kinds) => {
+            survey.finding(kind, &[node])
+        }
+        // An error, or a problem of a later release.
         None => {
-            let cause = problem.message.split("; ").next().unwrap_or_default();
-            let finding = HealthFinding::new(&problem.code, HealthState::Degraded, &[node], cause.to_owned());
+            let title = problem.cause().to_owned();
+            let mut finding = HealthFinding::new(&problem.code, HealthState::Degraded, &[node], title);
+            finding.remedy = problem.remedy.clone().unwrap_or_default();
             show_node(finding).actions_on(node, actions_of(&problem.code))
         }
     };
     let finding = match of_service {
-        Some(details) => with_advice_of_service(finding, node, details),
+        Some(details) => with_advice_of_service(survey, finding, node, details),
         None => finding,
     };
     let title = format!("node {node}: {}", finding.title);
@@ -118,7 +114,7 @@ fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFind
 ///
 /// A node may report a code several times, and a service may have changed its message since the problem was taken. So
 /// a finding with another message counts too, unless that is the message of another problem.
-fn details_of<'a>(report: &'a NodeReport, problem: &HealthProblem) -> Option<&'a HealthFinding> {
+fn details_of<'a>(report: &'a NodeReport, problem: &Problem) -> Option<&'a HealthFinding> {
     let mut same_code = report
         .service_findings
         .iter()
@@ -130,12 +126,14 @@ fn details_of<'a>(report: &'a NodeReport, problem: &HealthProblem) -> Option<&'a
 
 /// Takes the command and the actions that a service has set. Only the service knows their arguments.
 fn with_advice_of_service(
+    survey: &Survey,
     mut finding: HealthFinding,
     node: NodeId,
     details: &HealthFinding,
 ) -> HealthFinding {
     if !details.command.is_empty() {
         finding = finding.command(&details.command);
+        finding.run_on = details.run_on.as_ref().map(|_| survey.machine(node));
     }
     if !details.actions.is_empty() {
         finding = finding.actions_on(node, details.actions.clone());

@@ -8,5 +8,7 @@ pub(super) fn of(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     // already reports that the cluster cannot serve requests.
     let findings = survey.of_services.iter();
     let findings = findings.filter(|finding| group.leader.is_some() || !finding.needs_leader);
-    findings.map(HealthFinding::of_service).collect()
+    findings
+        .map(|found| HealthFinding::of_service(found, &found.nodes))
+        .collect()
 }

@@ -317,11 +317,8 @@ fn a_member_with_an_empty_disk_is_named_before_it_has_reached_the_leader() {
     check(
         |survey| {
             survey.other_directories.insert(3);
-            let code = "duplicate-node-id".to_owned();
-            let message = String::new();
-            survey.change(3, |report| {
-                (report.raft, report.problems) = (None, vec![HealthProblem { code, message }])
-            });
+            survey.change(3, |report| report.raft = None);
+            survey.report_problem(3, "duplicate-node-id", "");
             survey.relieve(3);
         },
         "DEGRADED · node 3: it has another data directory than before · rivven-node member replace 3",

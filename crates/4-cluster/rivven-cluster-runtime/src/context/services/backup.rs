@@ -19,7 +19,7 @@ use futures_util::future::{join, join_all};
 use rivven_disk::File;
 use rivven_raft::{
     Backup,
-    internal::{Attachment, WithAttachments as _, service_attachment},
+    internal::{Attachment, service_attachment},
 };
 use rivven_transport::LocalIdentity;
 use tokio::{
@@ -36,12 +36,13 @@ const MAX_PART_NAME_BYTES: usize = 64;
 /// Size in bytes of the buffer through which a service's part of a backup is written and copied.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Service that a backup lists as missing if it has no states. With the name of a state after it, it stands for that state.
+/// Name under which the format of backups lists the states as missing. With the name of a state after it, it stands for
+/// that state.
 const REQUIRED: &str = "rivven-state";
 
-/// Parts of the required services that a backup must have.
+/// Replicated states of the program that a backup must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum States {
+pub enum BackupStates {
     /// Each one.
     All,
     /// Those that can be saved. The backup names the others.
@@ -89,7 +90,7 @@ impl Assembler {
         &self,
         backup: Backup,
         services: Vec<Arc<Guarded>>,
-        states: States,
+        states: BackupStates,
         is_stale: bool,
         within: Duration,
     ) -> Result<WithParts, String> {
@@ -103,7 +104,7 @@ impl Assembler {
                 .iter()
                 .map(|guarded| self.stored_parts(guarded, is_stale, within / 2));
             let (of_required, of_optional) = join(join_all(of_required), join_all(of_optional)).await;
-            let mut attachments = Vec::from_iter((states == States::None).then(|| missing(REQUIRED)));
+            let mut attachments = Vec::from_iter((states == BackupStates::None).then(|| missing(REQUIRED)));
             let mut failures = Vec::new();
             for (guarded, stored) in optional.iter().zip(of_optional) {
                 guarded.note(Method::Backup, stored.as_ref().err());
@@ -119,7 +120,7 @@ impl Assembler {
                 for part in parts?? {
                     match part.write {
                         Ok(write) => attachments.push((part.name, write)),
-                        Err(cause) if states == States::All => return Err(cause),
+                        Err(cause) if states == BackupStates::All => return Err(cause),
                         Err(cause) => {
                             failures.push(cause);
                             // The name of a service has no `_`.

@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use crate::{
-    ProblemKind,
+    FindingKind, ProblemKind,
     context::service::{Service, ServiceBudget},
     status::services::{ServiceFinding, ServiceReport, shorten},
 };
@@ -85,6 +85,9 @@ pub(super) struct Guarded {
     /// data.
     pub(super) is_required: bool,
     pub(super) can_resume: bool,
+    pub(super) stores_records: bool,
+    pub(super) schedules_backups: bool,
+    pub(super) finding_kinds: &'static [FindingKind],
     /// Whether the node runs in a simulation, which has no threads.
     is_simulated: bool,
     runtime: Handle,
@@ -95,12 +98,7 @@ pub(super) struct Guarded {
 }
 
 impl Guarded {
-    pub(super) fn new(
-        service: Arc<dyn Service>,
-        is_required: bool,
-        is_simulated: bool,
-        runtime: Handle,
-    ) -> Self {
+    pub(super) fn new(service: Arc<dyn Service>, is_simulated: bool, runtime: Handle) -> Self {
         let mut budget = service.budget();
         budget.stop_time = budget.stop_time.min(MAX_STOP_TIME);
         budget.backup_time = budget.backup_time.min(MAX_BACKUP_TIME);
@@ -108,9 +106,12 @@ impl Guarded {
         Self {
             name: service.name().to_owned(),
             can_resume: service.can_resume(),
+            is_required: service.is_required(),
+            stores_records: service.stores_records(),
+            schedules_backups: service.schedules_backups(),
+            finding_kinds: service.finding_kinds(),
             service,
             budget,
-            is_required,
             is_simulated,
             runtime,
             threads: Mutex::default(),

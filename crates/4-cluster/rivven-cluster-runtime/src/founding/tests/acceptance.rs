@@ -101,7 +101,7 @@ fn two_foundings_are_told_apart_by_what_became_of_them() {
     let check = |mine: View, theirs: View, expected: Option<(&str, &[&str])>| {
         let problem = judge(&local(), &mine, 3, &theirs);
         assert_eq!(
-            problem.as_ref().map(|problem| problem.code),
+            problem.as_ref().map(|problem| problem.code.as_str()),
             expected.map(|(code, _)| code)
         );
         for part in expected.map_or(&[][..], |(_, parts)| parts) {

@@ -70,7 +70,7 @@ fn check(
     expected: (&str, &[&str]),
 ) {
     let (code, text) = match next(rule, peers, others, Duration::ZERO) {
-        Step::Wait(Wait::For(text)) => ("", text),
+        Step::Wait(Wait::For(text)) => (String::new(), text),
         Step::Wait(Wait::NeedsOperator(problem)) => (problem.code, problem.message),
         step => panic!("{step:?}"),
     };

@@ -2,7 +2,6 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use rivven_raft::internal::ClusterHooks as _;
 use rivven_transport::TaskGroup;
 use tokio::time::{Instant, timeout};
 
