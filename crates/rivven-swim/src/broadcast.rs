@@ -4,9 +4,8 @@ use alloc::{
     boxed::Box,
     collections::{BTreeSet, VecDeque},
 };
-use core::fmt;
 
-use rivven_types::{BootEpoch, NodeId};
+use rivven_types::{BootEpoch, NodeId, explain};
 use serde::{Deserialize, Serialize};
 
 /// Upper limit for a message, in bytes.
@@ -36,26 +35,12 @@ pub enum BroadcastError {
     Busy,
 }
 
-impl BroadcastError {
-    /// Stable code of the error.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::TooLong(_) => "gossip-broadcast-too-long",
-            Self::Busy => "gossip-broadcast-busy",
-        }
-    }
-}
-
-impl fmt::Display for BroadcastError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooLong(len) => write!(f, "the message has {len} bytes; at most {MAX_BROADCAST_LEN} fit"),
-            Self::Busy => write!(
-                f,
-                "{MAX_BROADCASTS} messages are being gossiped; try again in a second"
-            ),
-        }
+explain! {
+    impl BroadcastError -> &'static str {
+        Self::TooLong(len) => GOSSIP_BROADCAST_TOO_LONG("the message has {len} bytes")
+            remedy("at most {MAX_BROADCAST_LEN} fit"),
+        Self::Busy => GOSSIP_BROADCAST_BUSY("{MAX_BROADCASTS} messages are being gossiped")
+            remedy("try again in a second"),
     }
 }
 

@@ -1,9 +1,9 @@
 //! [`SwimConfig`]: user configuration; [`Settings`]: its validated form for the protocol core.
 
 use alloc::vec::Vec;
-use core::{fmt, net::SocketAddr, time::Duration};
+use core::{net::SocketAddr, time::Duration};
 
-use rivven_types::PeerAddr;
+use rivven_types::{PeerAddr, explain};
 
 use crate::{
     meta::MAX_META_LEN,
@@ -50,43 +50,18 @@ pub enum ConfigError {
     DatagramLimit(usize),
 }
 
-impl ConfigError {
-    /// Stable code of the error.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::ProtocolPeriod(_) => "gossip-protocol-period",
-            Self::SuspectTimeout(_) => "gossip-suspect-timeout",
-            Self::TooManyPeers(_) => "gossip-too-many-peers",
-            Self::MetaTooLong(_) => "gossip-meta-too-long",
-            Self::DatagramLimit(_) => "gossip-datagram-limit",
-        }
-    }
-}
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::ProtocolPeriod(ms) => {
-                write!(f, "protocol_period_ms is {ms}; choose 20 to 60000, usually 1000")
-            }
-            Self::SuspectTimeout(ms) => write!(
-                f,
-                "suspect_timeout_ms is {ms}; choose at least twice protocol_period_ms, usually five times, \
-                 and at most 3600000"
-            ),
-            Self::TooManyPeers(n) => {
-                write!(
-                    f,
-                    "known_peers has {n} entries; list at most {MAX_SEEDS}, a few are enough"
-                )
-            }
-            Self::MetaTooLong(n) => write!(f, "the metadata has {n} bytes; at most {MAX_META_LEN} fit"),
-            Self::DatagramLimit(n) => write!(
-                f,
-                "the datagram limit is {n}; choose {MIN_DATAGRAM_LEN} to {MAX_DATAGRAM_LEN}"
-            ),
-        }
+explain! {
+    impl ConfigError -> &'static str {
+        Self::ProtocolPeriod(ms) => GOSSIP_PROTOCOL_PERIOD("protocol_period_ms is {ms}")
+            remedy("choose 20 to 60000, usually 1000"),
+        Self::SuspectTimeout(ms) => GOSSIP_SUSPECT_TIMEOUT("suspect_timeout_ms is {ms}")
+            remedy("choose at least twice protocol_period_ms, usually five times, and at most 3600000"),
+        Self::TooManyPeers(count) => GOSSIP_TOO_MANY_PEERS("known_peers has {count} entries")
+            remedy("list at most {MAX_SEEDS}, a few are enough"),
+        Self::MetaTooLong(len) => GOSSIP_META_TOO_LONG("the metadata has {len} bytes")
+            remedy("at most {MAX_META_LEN} fit"),
+        Self::DatagramLimit(len) => GOSSIP_DATAGRAM_LIMIT("the datagram limit is {len}")
+            remedy("choose {MIN_DATAGRAM_LEN} to {MAX_DATAGRAM_LEN}"),
     }
 }
 

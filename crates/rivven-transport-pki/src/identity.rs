@@ -132,7 +132,7 @@ impl NodeIdentity {
     /// [`Self::load`] for a cluster whose certificate names follow `template`.
     ///
     /// # Errors
-    /// As [`Self::load`]; `Malformed` if the certificate follows another template.
+    /// As [`Self::load`]; `Unsupported` if the certificate follows another template.
     pub fn load_with(tls_dir: &Path, template: &SanTemplate) -> Result<Self, IdentityError> {
         Self::read(tls_dir, VerifyOptions::of(template, &Provider::default()))
     }
@@ -318,7 +318,7 @@ impl NodeIdentity {
     /// Creates a signing request, DER, for a new certificate of the same key.
     ///
     /// # Errors
-    /// [`IdentityError::Issue`]; `BadRequest` for a key that is neither Ed25519 nor P-256, which members do
+    /// [`IdentityError::Issue`]; `KeyNotCertified` for a key that is neither Ed25519 nor P-256, which members do
     /// not certify.
     pub fn request(&self) -> Result<Vec<u8>, IdentityError> {
         request::of(&self.0.key)

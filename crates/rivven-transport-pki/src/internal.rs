@@ -10,6 +10,5 @@ pub use crate::{
         validity::validity,
     },
     issuer::due::{attempt_at, now, remind},
-    join::ledger::UNAVAILABLE,
     upkeep::spawn_upkeep,
 };

@@ -15,7 +15,7 @@ use rivven_transport_rpc::{
     CallCtx, CallError, Caller, Class, Method, Rejection, Router, TaskGroup, Transport, internal::failures,
 };
 use rivven_transport_seal::datagram::GossipKey;
-use rivven_types::{NodeId, internal::Backoff};
+use rivven_types::{Explain as _, NodeId, codes, explain, internal::Backoff};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
@@ -209,7 +209,7 @@ impl Issuer {
             Some(Role::Observer) => Subject::Observer(node),
             Some(Role::Operator | Role::Client) | None => {
                 let text = "only members have their certificates renewed";
-                return Err(Rejection::new("role-not-allowed", text));
+                return Err(Rejection::new(codes::ROLE_NOT_ALLOWED, text));
             }
         };
         let renewed = self.renew_for(node, subject.clone(), asked);
@@ -227,7 +227,7 @@ impl Issuer {
     fn renew_for(&self, node: NodeId, subject: Subject, asked: &RenewRequest) -> Result<String, Rejection> {
         if self.renews.as_ref().is_some_and(|renews| !renews(node)) {
             let text = format!("node {node} is not a member, and only certificates of members are renewed");
-            return Err(Rejection::new("not-a-member", text));
+            return Err(Rejection::new(codes::NOT_A_MEMBER, text));
         }
         let name = CertificateName {
             cluster: self.authority.cluster(),
@@ -235,7 +235,7 @@ impl Issuer {
         };
         self.authority
             .sign_request(&asked.request, name, Validity::from_now(self.life))
-            .map_err(|error| Rejection::new(error.code(), error.to_string()))
+            .map_err(|error| error.explain().into())
     }
 }
 
@@ -244,7 +244,6 @@ impl Issuer {
 #[non_exhaustive]
 pub enum RenewError {
     /// No issuer returned a certificate. The renewer retries.
-    #[error("no issuer renewed the certificate; last error, from node {node}: {source}")]
     NoIssuer {
         /// Issuer called last; 0 if none is known.
         node: NodeId,
@@ -252,23 +251,18 @@ pub enum RenewError {
         source: CallError,
     },
     /// All called members answered, and none of them issues certificates.
-    #[error("none of the members that answered issues certificates")]
     NobodyIssues,
     /// The issued certificate does not verify on this node, for instance because the issuer's authority is
     /// not in `ca.pem`. Compare the authorities.
-    #[error("the renewed certificate is not usable: {0}")]
     Unusable(#[from] IdentityError),
 }
 
-impl RenewError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::NoIssuer { .. } => "renewal-failed",
-            Self::NobodyIssues => "no-issuer",
-            Self::Unusable(error) => error.code(),
-        }
+explain! {
+    impl RenewError -> &'static str {
+        Self::NoIssuer { node, source } =>
+            RENEWAL_FAILED("no issuer renewed the certificate; last error, from node {node}: ") because(source),
+        Self::NobodyIssues => NO_ISSUER("none of the members that answered issues certificates"),
+        Self::Unusable(error) => from(error, "the renewed certificate is not usable: "),
     }
 }
 
@@ -384,7 +378,7 @@ impl Renewer {
                     };
                     return on_other_thread(install).await;
                 }
-                Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => {}
+                Err(CallError::Rejected(rejection)) if rejection.code == codes::UNKNOWN_METHOD => {}
                 Err(source) => failure = Some(RenewError::NoIssuer { node, source }),
             }
         }

@@ -12,7 +12,7 @@ use std::{fmt, sync::Arc};
 
 use rivven_transport_rpc::{Class, Method, Rejection};
 use rivven_transport_seal::datagram::GossipKey;
-use rivven_types::NodeId;
+use rivven_types::{Explain as _, NodeId};
 use serde::{Deserialize, Serialize};
 use tracing::info;
 use zeroize::Zeroizing;
@@ -112,7 +112,7 @@ impl Admission {
         let token = TokenId::of(authority.cluster(), &asked.secret);
         if let Err(refusal) = self.ledger.consume(token, asked.node, key).await {
             info!(node = asked.node, %token, code = refusal.code(), "refused to let a node join");
-            return Err(Rejection::new(refusal.code(), refusal.to_string()));
+            return Err(refusal.explain().into());
         }
         let name = CertificateName {
             cluster: authority.cluster(),
@@ -134,5 +134,5 @@ impl Admission {
 
 #[expect(clippy::needless_pass_by_value, reason = "what map_err hands over")]
 fn rejection(error: IdentityError) -> Rejection {
-    Rejection::new(error.code(), error.to_string())
+    error.explain().into()
 }

@@ -8,10 +8,10 @@ pub(crate) mod limits;
 pub(crate) mod long_polls;
 pub(crate) mod trace;
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use bytes::Bytes;
-use rivven_types::{NodeId, internal::encoding};
+use rivven_types::{Explain, Explanation, NodeId, codes, explain, internal::encoding};
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -19,7 +19,7 @@ use self::deadline::after;
 use crate::{
     PeerIdentity, TraceContext,
     identity::{Rights, Role},
-    method::rejection::{MALFORMED_RESPONSE, MAYBE_EXECUTED, RESPONSE_TOO_LARGE, Rejection},
+    method::rejection::Rejection,
 };
 
 /// Deadline and trace context of a call.
@@ -100,10 +100,10 @@ pub(crate) fn encode_answer(
     limit: usize,
 ) -> Result<Bytes, Rejection> {
     let body = encoding::to_vec(answer)
-        .map_err(|error| Rejection::new(MALFORMED_RESPONSE, format!("{name}: {error}")))?;
+        .map_err(|error| Rejection::new(codes::MALFORMED_RESPONSE, format!("{name}: {error}")))?;
     if body.len() > limit {
         let text = format!("{name}: {what}{} bytes, the limit is {limit}", body.len());
-        return Err(Rejection::new(RESPONSE_TOO_LARGE, text));
+        return Err(Rejection::new(codes::RESPONSE_TOO_LARGE, text));
     }
     Ok(body.into())
 }
@@ -120,7 +120,6 @@ fn unreachable(node: NodeId) -> String {
 #[non_exhaustive]
 pub enum CallError {
     /// No connection to the peer could be made before the deadline. Not done; retry later.
-    #[error("{}: {cause}", unreachable(*node))]
     Unreachable {
         /// The peer; 0 if its node id is not known yet.
         node: NodeId,
@@ -128,14 +127,12 @@ pub enum CallError {
         cause: String,
     },
     /// The request did not leave this node. Not done; an immediate retry is safe.
-    #[error("the request was not sent: {cause}")]
     NotSent {
         /// Reason why it was not sent.
         cause: String,
     },
     /// The connection was lost after the request may have reached the peer, or the response is malformed.
     /// Unknown.
-    #[error("the call to node {node} was interrupted: {cause}")]
     MaybeExecuted {
         /// The peer.
         node: NodeId,
@@ -143,32 +140,23 @@ pub enum CallError {
         cause: String,
     },
     /// The deadline passed after the request was sent. Unknown.
-    #[error("no response before the deadline")]
     Deadline,
     /// The peer, or this node's queue to it, has too many calls in flight. Not done; back off.
-    #[error(
-        "too many calls in flight to node {node} (the fixed limit is {} of a class, and {} that wait)",
-        crate::limits::MAX_IN_FLIGHT,
-        crate::limits::MAX_WAITING
-    )]
     Overloaded {
         /// The peer.
         node: NodeId,
     },
     /// The call was refused, or its handler has failed; the code says why. Not done only if the library has refused the call
     /// before the handler began.
-    #[error("{}: {} ({})", if .0.follows_action() { "failed at the peer" } else { "refused by the peer" }, .0.message, .0.code)]
     Rejected(Rejection),
     /// This node or the peer refused the connection, because a node with the same id and another data
     /// directory is connected. Not done; retries fail until one of the two processes has ended.
-    #[error("duplicate node id: {cause}")]
     DuplicateNode {
         /// Description of the refusal.
         cause: String,
     },
     /// The peer refuses this node because it has been removed from the cluster. Not done; retries fail until
     /// the node is added again.
-    #[error("node {node} refuses this node: {cause}")]
     Removed {
         /// The peer.
         node: NodeId,
@@ -177,26 +165,22 @@ pub enum CallError {
     },
     /// The peer refuses this node, because it has already seen a later start of it. So this node runs on an old copy of its
     /// data directory. Not done; retries fail.
-    #[error("{cause}")]
     Superseded {
         /// Message of the peer.
         cause: String,
     },
     /// The peer refuses the certificate of this program, because it is revoked. Not done; retries fail until the
     /// program has another certificate.
-    #[error("{cause}")]
     Revoked {
         /// Message of the peer.
         cause: String,
     },
     /// The two nodes share no protocol version, or belong to different clusters. Not done.
-    #[error("incompatible peer: {cause}")]
     Incompatible {
         /// Description of the mismatch.
         cause: String,
     },
     /// The peer has as many connections of clients as it allows. Not done; retries fail until one of them has ended.
-    #[error("{cause}")]
     TooManyClients {
         /// Message of the peer, which names the limit.
         cause: String,
@@ -222,24 +206,56 @@ impl CallError {
             Self::MaybeExecuted { .. } | Self::Deadline => Outcome::Unknown,
         }
     }
+}
 
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &str {
-        match self {
-            Self::Unreachable { .. } => "unreachable",
-            Self::NotSent { .. } => "not-sent",
-            Self::MaybeExecuted { .. } => MAYBE_EXECUTED,
-            Self::Deadline => "deadline",
-            Self::Overloaded { .. } => "overloaded",
-            Self::Rejected(rejection) => &rejection.code,
-            Self::DuplicateNode { .. } => "duplicate-node-id",
-            Self::Removed { .. } => "member-removed",
-            Self::Superseded { .. } => "superseded",
-            Self::Revoked { .. } => "certificate-revoked",
-            Self::Incompatible { .. } => "incompatible",
-            Self::TooManyClients { .. } => "too-many-clients",
+explain! {
+    impl CallError -> &str, Outcome {
+        Self::Unreachable { node, cause } => UNREACHABLE("{}: {cause}", unreachable(*node)),
+        Self::NotSent { cause } => NOT_SENT("the request was not sent: {cause}"),
+        Self::MaybeExecuted { node, cause } =>
+            MAYBE_EXECUTED("the call to node {node} was interrupted: {cause}"),
+        Self::Deadline => DEADLINE("no response before the deadline"),
+        Self::Overloaded { node } => OVERLOADED(
+                "too many calls in flight to node {node} (the fixed limit is {} of a class, and {} that \
+                 wait)",
+                crate::limits::MAX_IN_FLIGHT,
+                crate::limits::MAX_WAITING,
+            ),
+        Self::Rejected(rejection) => from(FromPeer(rejection)),
+        Self::DuplicateNode { cause } => DUPLICATE_NODE_ID("duplicate node id: {cause}"),
+        Self::Removed { node, cause } => MEMBER_REMOVED("node {node} refuses this node: {cause}"),
+        Self::Superseded { cause } => SUPERSEDED("{cause}"),
+        Self::Revoked { cause } => CERTIFICATE_REVOKED("{cause}"),
+        Self::Incompatible { cause } => INCOMPATIBLE("incompatible peer: {cause}"),
+        Self::TooManyClients { cause } => TOO_MANY_CLIENTS("{cause}"),
+    }
+}
+
+/// Rejection as its caller reports it.
+pub(crate) struct FromPeer<'a>(pub(crate) &'a Rejection);
+
+impl<'a> FromPeer<'a> {
+    pub(crate) fn code(&self) -> &'a str {
+        self.0.code()
+    }
+
+    fn context(&self) -> &'static str {
+        match self.0.follows_action() {
+            true => "failed at the peer: ",
+            false => "refused by the peer: ",
         }
+    }
+}
+
+impl fmt::Display for FromPeer<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{} ({})", self.context(), self.0, self.code())
+    }
+}
+
+impl Explain for FromPeer<'_> {
+    fn explain(&self) -> Explanation {
+        self.0.explain().after(self.context())
     }
 }
 
@@ -274,8 +290,8 @@ mod tests {
             );
         };
         check("unknown-method", Outcome::NotDone);
-        check(MALFORMED_RESPONSE, Outcome::Unknown);
-        check(RESPONSE_TOO_LARGE, Outcome::Unknown);
+        check("malformed-response", Outcome::Unknown);
+        check("response-too-large", Outcome::Unknown);
         check(&Rejection::maybe_executed("written").code, Outcome::Unknown);
     }
 }

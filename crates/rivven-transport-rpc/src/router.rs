@@ -16,6 +16,7 @@ use std::{
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
+use rivven_types::codes;
 use tracing::error;
 
 use self::{
@@ -153,7 +154,7 @@ impl Router {
             let program_calls = (M::ID >= FIRST_PROGRAM_ID).then(|| Arc::clone(&program_calls));
             Box::pin(async move {
                 let request = decode::prefix(&body).map_err(|error| {
-                    Rejection::new("malformed-request", format!("{}: {error}", spec.name))
+                    Rejection::new(codes::MALFORMED_REQUEST, format!("{}: {error}", spec.name))
                 })?;
                 // Freed early: the body may share memory with a larger received buffer.
                 drop(body);

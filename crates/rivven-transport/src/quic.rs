@@ -96,7 +96,7 @@ use rivven_transport_rpc::{
     LocalIdentity, Router, TaskGroup, Transport, bind_udp,
     internal::{PauseLimit, Ticks},
 };
-use rivven_types::internal::lock;
+use rivven_types::{explain, internal::lock};
 use tokio::{runtime::Handle, sync::Semaphore, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{info, warn};
@@ -150,15 +150,11 @@ pub struct QuicTransportBuilder {
 #[non_exhaustive]
 pub enum BindError {
     /// Another process, or another node of this process, uses the port.
-    #[error("UDP port {} at {} is in use; stop what uses it or configure another port", addr.port(), addr.ip())]
     PortInUse {
         /// Requested address.
         addr: SocketAddr,
     },
     /// The operating system refuses the address, for instance because no interface has it.
-    #[error(
-        "cannot listen on {addr} (UDP): {source}; use an address of this machine, or [::] for all of them"
-    )]
     Socket {
         /// Requested address.
         addr: SocketAddr,
@@ -166,10 +162,6 @@ pub enum BindError {
         source: io::Error,
     },
     /// The certificate names another node or cluster than the data directory or configuration.
-    #[error(
-        "the certificate is of node {certified} of its cluster, but this is node {configured}, or its data \
-         directory belongs to another cluster; use the certificate made for this node"
-    )]
     IdentityMismatch {
         /// Node id in the certificate; 0 if it belongs to an operator or client.
         certified: u64,
@@ -177,24 +169,18 @@ pub enum BindError {
         configured: u64,
     },
     /// TLS rejects the certificate or key.
-    #[error("TLS does not accept this node's certificate or key: {cause}; make new ones")]
     Tls {
         /// Error of the TLS library.
         cause: String,
     },
     /// No tokio runtime is available. Start the transport inside one.
-    #[error("the transport must be started inside a tokio runtime")]
     NoRuntime,
     /// The operating system refuses to create threads. Raise this user's process limit.
-    #[error("cannot start the transport's threads: {0}; raise this user's limit of processes")]
     Threads(#[source] io::Error),
     /// The operating system gave no randomness.
     #[error(transparent)]
     Entropy(#[from] EntropyError),
     /// The port for clients over TCP cannot be opened.
-    #[error(
-        "cannot listen on {addr} (TCP): {source}; stop what uses that port, configure another, or turn `tcp_clients` off"
-    )]
     Tcp {
         /// Requested address.
         addr: SocketAddr,
@@ -203,19 +189,26 @@ pub enum BindError {
     },
 }
 
-impl BindError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::PortInUse { .. } => "port-in-use",
-            Self::Socket { .. } | Self::Tcp { .. } => "bind-failed",
-            Self::IdentityMismatch { .. } => "identity-mismatch",
-            Self::Tls { .. } => "tls-setup-failed",
-            Self::NoRuntime => "no-runtime",
-            Self::Threads(_) => "no-threads",
-            Self::Entropy(_) => "no-entropy",
-        }
+explain! {
+    impl BindError -> &'static str {
+        Self::PortInUse { addr } => PORT_IN_USE("UDP port {} at {} is in use", addr.port(), addr.ip())
+            remedy("stop what uses it or configure another port"),
+        Self::Socket { addr, source } => BIND_FAILED("cannot listen on {addr} (UDP): {source}")
+            remedy("use an address of this machine, or [::] for all of them"),
+        Self::IdentityMismatch { certified, configured } => IDENTITY_MISMATCH(
+                "the certificate is of node {certified} of its cluster, but this is node {configured}, or \
+                 its data directory belongs to another cluster",
+            )
+            remedy("use the certificate made for this node"),
+        Self::Tls { cause } =>
+            TLS_SETUP_FAILED("TLS does not accept this node's certificate or key: {cause}")
+            remedy("make new ones"),
+        Self::NoRuntime => NO_RUNTIME("the transport must be started inside a tokio runtime"),
+        Self::Threads(error) => NO_THREADS("cannot start the transport's threads: {error}")
+            remedy("raise this user's limit of processes"),
+        Self::Entropy(error) => from(error),
+        Self::Tcp { addr, source } => BIND_FAILED("cannot listen on {addr} (TCP): {source}")
+            remedy("stop what uses that port, configure another, or turn `tcp_clients` off"),
     }
 }
 

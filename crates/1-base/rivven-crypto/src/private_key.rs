@@ -3,6 +3,7 @@
 use std::fmt;
 
 use p256::pkcs8::{SubjectPublicKeyInfoRef, der::Decode as _};
+use rivven_types::explain;
 use rustls_pki_types::{PrivateKeyDer, pem::PemObject as _};
 use zeroize::Zeroizing;
 
@@ -53,14 +54,11 @@ pub enum PrivateKeyError {
 
 /// The text contains no usable private key. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not an Ed25519 or P-256 private key in PEM")]
 pub struct KeyFormatError;
 
-impl KeyFormatError {
-    /// Stable code in kebab case.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        "bad-private-key"
+explain! {
+    impl KeyFormatError -> &'static str {
+        Self => BAD_PRIVATE_KEY("not an Ed25519 or P-256 private key in PEM"),
     }
 }
 

@@ -4,6 +4,7 @@ mod quic;
 
 use std::{fmt, sync::Arc};
 
+use rivven_types::explain;
 use rustls::crypto::CryptoProvider;
 
 use crate::tls;
@@ -35,16 +36,11 @@ pub struct NotForQuic;
 #[non_exhaustive]
 pub enum ProviderError {
     /// No provider has this name. Choose one of [`Provider::NAMES`].
-    #[error("no cryptography provider is named `{name}`; it is one of rust-crypto, ring, aws-lc-rs")]
     Unknown {
         /// Requested name.
         name: String,
     },
     /// The program was built without this provider. Build it with the feature, or choose `rust-crypto`.
-    #[error(
-        "the cryptography provider `{name}` is not part of this build; build with `--features {feature}`, \
-         which needs a C compiler, or choose rust-crypto"
-    )]
     NotBuilt {
         /// Requested name.
         name: &'static str,
@@ -53,14 +49,13 @@ pub enum ProviderError {
     },
 }
 
-impl ProviderError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Unknown { .. } => "unknown-provider",
-            Self::NotBuilt { .. } => "provider-not-built",
-        }
+explain! {
+    impl ProviderError -> &'static str {
+        Self::Unknown { name } => UNKNOWN_PROVIDER("no cryptography provider is named `{name}`")
+            remedy("it is one of rust-crypto, ring, aws-lc-rs"),
+        Self::NotBuilt { name, feature } =>
+            PROVIDER_NOT_BUILT("the cryptography provider `{name}` is not part of this build")
+            remedy("build with `--features {feature}`, which needs a C compiler, or choose rust-crypto"),
     }
 }
 

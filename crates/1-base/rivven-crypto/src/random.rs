@@ -1,17 +1,17 @@
 //! Random bytes from the operating system.
 
+use rivven_types::explain;
+
 /// The operating system returned no random bytes.
 ///
 /// Nothing was created. This happens if a sandbox forbids the `getrandom` system call; allow it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the operating system gave no randomness; allow the getrandom system call")]
 pub struct EntropyError;
 
-impl EntropyError {
-    /// Stable code in kebab case.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        "no-entropy"
+explain! {
+    impl EntropyError -> &'static str {
+        Self => NO_ENTROPY("the operating system gave no randomness")
+            remedy("allow the getrandom system call"),
     }
 }
 

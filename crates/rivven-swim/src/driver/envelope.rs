@@ -7,7 +7,7 @@ use rivven_transport_rpc::LocalIdentity;
 use rivven_transport_seal::datagram::{
     DatagramOpener, DatagramSealer, GossipKeys, OpenError, SEAL_OVERHEAD, SealError,
 };
-use rivven_types::{BootEpoch, InstanceId, NodeId};
+use rivven_types::{BootEpoch, InstanceId, NodeId, codes};
 
 use crate::Identity;
 
@@ -39,10 +39,10 @@ pub(super) enum Rejected {
 }
 
 impl Rejected {
-    pub(super) const fn code(self) -> &'static str {
+    pub(super) fn code(self) -> &'static str {
         match self {
             Self::Sealed(error) => error.code(),
-            Self::Plain => "datagram-not-plain",
+            Self::Plain => codes::DATAGRAM_NOT_PLAIN.as_str(),
         }
     }
 }

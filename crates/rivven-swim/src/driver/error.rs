@@ -4,7 +4,7 @@ use std::io;
 
 use rivven_crypto::EntropyError;
 use rivven_transport_seal::datagram::GossipKeyError;
-use rivven_types::PeerAddr;
+use rivven_types::{PeerAddr, explain};
 
 use crate::ConfigError;
 
@@ -13,12 +13,10 @@ use crate::ConfigError;
 #[non_exhaustive]
 pub enum StartError {
     /// A setting is invalid. Correct it; a retry cannot succeed.
-    #[error("gossip configuration: {0}")]
     Config(#[from] ConfigError),
     /// Another process, or another node in this one, uses the gossip port.
     ///
     /// Stop it or choose another port, then try again.
-    #[error("gossip port {addr} (UDP) is in use; stop the process that has it or choose another port")]
     PortInUse {
         /// Configured address.
         addr: PeerAddr,
@@ -29,7 +27,6 @@ pub enum StartError {
     /// privileged.
     ///
     /// Bind an address of this machine, or 0.0.0.0 for all of them.
-    #[error("cannot bind gossip address {addr} (UDP): {source}; bind an address of this machine or 0.0.0.0")]
     Bind {
         /// Configured address.
         addr: PeerAddr,
@@ -38,7 +35,6 @@ pub enum StartError {
     },
     /// No key was given, and unsealed datagrams were not permitted with
     /// [`SwimBuilder::insecure`](crate::SwimBuilder::insecure).
-    #[error("no gossip key: call key(..) with the cluster's gossip.key, or insecure() to run in the clear")]
     NoKey,
     /// The key for [`SwimNode::new`](crate::SwimNode::new) is malformed, or its file is unreadable or not private.
     #[error(transparent)]
@@ -47,22 +43,22 @@ pub enum StartError {
     #[error(transparent)]
     Entropy(#[from] EntropyError),
     /// A key was given without an identity.
-    #[error("a gossip key needs an identity: call identity(..)")]
     NoIdentity,
 }
 
-impl StartError {
-    /// Stable code of the error.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Config(error) => error.code(),
-            Self::PortInUse { .. } => "port-in-use",
-            Self::Bind { .. } => "gossip-bind",
-            Self::NoKey => "gossip-no-key",
-            Self::Key(error) => error.code(),
-            Self::Entropy(error) => error.code(),
-            Self::NoIdentity => "gossip-no-identity",
-        }
+explain! {
+    impl StartError -> &'static str {
+        Self::Config(error) => from(error, "gossip configuration: "),
+        Self::PortInUse { addr, .. } => PORT_IN_USE("gossip port {addr} (UDP) is in use")
+            remedy("stop the process that has it or choose another port"),
+        Self::Bind { addr, source } => GOSSIP_BIND("cannot bind gossip address {addr} (UDP): {source}")
+            remedy("bind an address of this machine or 0.0.0.0"),
+        Self::NoKey => GOSSIP_NO_KEY(
+                "no gossip key: call key(..) with the cluster's gossip.key, or insecure() to run in the \
+                 clear",
+            ),
+        Self::Key(error) => from(error),
+        Self::Entropy(error) => from(error),
+        Self::NoIdentity => GOSSIP_NO_IDENTITY("a gossip key needs an identity: call identity(..)"),
     }
 }

@@ -9,7 +9,7 @@ use std::{
 use rivven_transport_rpc::{
     CallCtx, Caller, Class, Method, PeerIdentity, Rejection, Router, TaskGroup, Transport,
 };
-use rivven_types::NodeId;
+use rivven_types::{NodeId, codes};
 use tokio::sync::Semaphore;
 use tracing::trace;
 
@@ -96,11 +96,14 @@ pub(super) fn serve(router: &Router, shared: &Arc<Shared>) {
 }
 
 async fn answer(shared: Weak<Shared>, caller: Caller, body: Vec<u8>) -> Result<Vec<u8>, Rejection> {
-    let gone = || Rejection::new("shutting-down", "the member has been shut down");
+    let gone = || Rejection::new(codes::SHUTTING_DOWN, "the member has been shut down");
     let (id, waiting) = {
         let shared = shared.upgrade().ok_or_else(gone)?;
         let Some((id, waiting)) = shared.answers.register() else {
-            return Err(Rejection::new("overloaded", "too many gossip requests at once"));
+            return Err(Rejection::new(
+                codes::OVERLOADED,
+                "too many gossip requests at once",
+            ));
         };
         shared.stream(StreamEvent::Request {
             id,

@@ -146,10 +146,12 @@ impl Files {
 
     /// Error for a certificate whose name does not follow the template.
     pub(super) fn wrong_template(&self) -> IdentityError {
-        IdentityError::Malformed {
+        IdentityError::Unsupported {
             path: self.certificate.clone(),
-            cause: "it has no URI of the template in use, which is rivven://<cluster id>/<role>/<id> by default; \
-                    issue it with such a URI as its subject alternative name, or set `cluster.tls.name_template`",
+            cause:
+                "it has no URI of the template in use, which is rivven://<cluster id>/<role>/<id> by default"
+                    .into(),
+            remedy: "issue it with such a URI as its subject alternative name, or set `cluster.tls.name_template`",
         }
     }
 

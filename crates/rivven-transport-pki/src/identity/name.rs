@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use rivven_types::{ClusterId, NodeId};
+use rivven_types::{ClusterId, NodeId, explain};
 use rustls_pki_types::CertificateDer;
 
 use super::{ParseNameError, Role, Subject, x509::Certificate};
@@ -79,18 +79,16 @@ pub struct SanTemplate {
 
 /// The text is not a valid template. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "not a template of names: write a URI of at most 200 characters that holds {{cluster}}, {{role}} and {{id}} \
-     once each, every one a whole segment between slashes, as in rivven://{{cluster}}/{{role}}/{{id}} or \
-     spiffe://example.org/rivven/{{cluster}}/{{role}}/{{id}}"
-)]
 pub struct SanTemplateError;
 
-impl SanTemplateError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        "bad-san-template"
+explain! {
+    impl SanTemplateError -> &'static str {
+        Self => BAD_SAN_TEMPLATE(
+                "not a template of names: write a URI of at most 200 characters that holds {{cluster}}, \
+                 {{role}} and {{id}} once each, every one a whole segment between slashes, as in \
+                 rivven://{{cluster}}/{{role}}/{{id}} or \
+                 spiffe://example.org/rivven/{{cluster}}/{{role}}/{{id}}",
+            ),
     }
 }
 

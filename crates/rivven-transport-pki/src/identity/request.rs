@@ -51,10 +51,7 @@ pub fn make(key: &SigningKey) -> Result<Vec<u8>, IdentityError> {
 
 /// [`make`] for the key of an existing certificate, which may be of an unsupported kind.
 pub(super) fn of(key: &PrivateKey) -> Result<Vec<u8>, IdentityError> {
-    let key = key.signing_key().map_err(|_| IdentityError::BadRequest {
-        cause: "members certify Ed25519 and P-256 keys alone, and this node has another one; have the authority that \
-                certified it issue the next certificate, and set `cluster.tls.renewal: manual`",
-    })?;
+    let key = key.signing_key().map_err(|_| IdentityError::KeyNotCertified)?;
     make(&key)
 }
 

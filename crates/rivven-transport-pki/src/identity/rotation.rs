@@ -156,9 +156,10 @@ impl Rotation {
                     .create(&path, &key.to_pem())
                     .map_err(unwritable(&path))?;
             }
-            let key = SigningKey::from_pem(&read_key(&path)?).map_err(|_| IdentityError::Malformed {
+            let key = SigningKey::from_pem(&read_key(&path)?).map_err(|_| IdentityError::Unsupported {
                 path: path.clone(),
-                cause: "it holds no Ed25519 or P-256 private key; delete it",
+                cause: "it holds no Ed25519 or P-256 private key".into(),
+                remedy: "delete it",
             })?;
             let new = old.successor(key)?;
             self.write_authorities(joined(&self.authorities, new.cert_pem()))?;

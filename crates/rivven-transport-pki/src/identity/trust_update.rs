@@ -77,9 +77,7 @@ impl TrustUpdate {
             .iter()
             .filter(|authority| cluster_of_authority(authority) == Some(cluster));
         if adds && (removes || of_cluster.count() > 2) {
-            return refused(
-                "another change of the authority is under way; continue with the directory in which that one began",
-            );
+            return Err(IdentityError::TrustChanging);
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt, sync::Mutex, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_types::{NodeId, internal::lock};
+use rivven_types::{NodeId, explain, internal::lock};
 use serde::{Deserialize, Serialize};
 
 use super::TokenId;
@@ -23,55 +23,43 @@ pub type KeyHash = [u8; 32];
 #[non_exhaustive]
 pub enum TokenRefusal {
     /// The token was never issued, or expired long ago. Have a new one made.
-    #[error(
-        "the join token is not known to the cluster; have a new one made with `rivven-node cert join-token`"
-    )]
     Unknown,
     /// The token has expired. Have a new one made.
-    #[error("the join token has expired; have a new one made with `rivven-node cert join-token`")]
     Expired,
     /// The token was spent on another key. If this node did not do that, another party has a certificate with
     /// its name.
-    #[error(
-        "the join token was used already, with another key; if this node did not use it, another party \
-         has a certificate with its name"
-    )]
     Used,
     /// The token was issued for another node. Use the token of this node.
-    #[error("the join token was made for another node; use the one that was made for this node")]
     OtherNode,
     /// The token would live longer than [`TOKEN_LIFE`] allows. Request a shorter lifetime.
-    #[error("a join token lives for 7 days at most; ask for a shorter life")]
     TooLong,
     /// Too many tokens are outstanding. Wait until some have expired.
-    #[error("{MAX_TOKENS} join tokens are outstanding, a fixed limit; wait until some have ended")]
     Full,
     /// The ledger cannot be reached. The token may have been spent on this key; a retry is safe.
-    #[error("the join token cannot be checked at the moment: {cause}; try again")]
     Unavailable {
         /// Reason of the failure.
         cause: String,
     },
 }
 
-impl TokenRefusal {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Unknown => "join-token-unknown",
-            Self::Expired => "join-token-expired",
-            Self::Used => "join-token-used",
-            Self::OtherNode => "join-token-other-node",
-            Self::TooLong => "join-token-life",
-            Self::Full => "join-tokens-full",
-            Self::Unavailable { .. } => UNAVAILABLE,
-        }
+explain! {
+    impl TokenRefusal -> &'static str {
+        Self::Unknown => JOIN_TOKEN_UNKNOWN("the join token is not known to the cluster")
+            remedy("have a new one made with `rivven-node cert join-token`"),
+        Self::Expired => JOIN_TOKEN_EXPIRED("the join token has expired")
+            remedy("have a new one made with `rivven-node cert join-token`"),
+        Self::Used => JOIN_TOKEN_USED("the join token was used already, with another key")
+            remedy("if this node did not use it, another party has a certificate with its name"),
+        Self::OtherNode => JOIN_TOKEN_OTHER_NODE("the join token was made for another node")
+            remedy("use the one that was made for this node"),
+        Self::TooLong => JOIN_TOKEN_LIFE("a join token lives for 7 days at most")
+            remedy("ask for a shorter life"),
+        Self::Full => JOIN_TOKENS_FULL("{MAX_TOKENS} join tokens are outstanding, a fixed limit")
+            remedy("wait until some have ended"),
+        Self::Unavailable { cause } => JOIN_UNAVAILABLE("the join token cannot be checked at the moment: {cause}")
+            remedy("try again"),
     }
 }
-
-/// Rejection code for an unavailable ledger, which says nothing about the token.
-pub const UNAVAILABLE: &str = "join-unavailable";
 
 /// Ledger of join tokens.
 ///

@@ -6,7 +6,7 @@ mod text;
 use std::fmt;
 
 use rivven_crypto::{EntropyError, hkdf_sha256, random_bytes};
-use rivven_types::{ClusterId, NodeId, PeerAddr};
+use rivven_types::{ClusterId, NodeId, PeerAddr, explain};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
@@ -121,24 +121,19 @@ pub struct TokenSpec {
 #[non_exhaustive]
 pub enum MakeTokenError {
     /// Node id 0 is not valid. Use an id above 0.
-    #[error("node id 0 is not valid; use an id above 0")]
     NoNode,
     /// A token needs 1 to 4 addresses with a specific host and port.
-    #[error("a join token names 1 to 4 addresses that can be dialled")]
     Addresses,
     /// The operating system gave no randomness.
     #[error(transparent)]
     Entropy(#[from] EntropyError),
 }
 
-impl MakeTokenError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::NoNode | Self::Addresses => "join-token-not-made",
-            Self::Entropy(_) => "no-entropy",
-        }
+explain! {
+    impl MakeTokenError -> &'static str {
+        Self::NoNode => JOIN_TOKEN_NOT_MADE("node id 0 is not valid") remedy("use an id above 0"),
+        Self::Addresses => JOIN_TOKEN_NOT_MADE("a join token names 1 to 4 addresses that can be dialled"),
+        Self::Entropy(error) => from(error),
     }
 }
 

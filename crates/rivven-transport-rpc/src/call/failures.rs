@@ -1,21 +1,21 @@
 //! Rejections and errors that are the same for every implementation of the network.
 
 use bytes::Bytes;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, codes};
 
 use super::{CallError, Rejection};
 use crate::MethodSpec;
 
 /// Rejection of calls during a shutdown.
 pub fn shutting_down() -> Rejection {
-    Rejection::new("shutting-down", "this node is shutting down; call another one")
+    Rejection::new(codes::SHUTTING_DOWN, "this node is shutting down").with_remedy("call another one")
 }
 
 /// Returns a rejection if a request of `len` bytes exceeds the size limit of its method.
 pub fn refuse_len(spec: &MethodSpec, len: usize) -> Option<Rejection> {
     (len > spec.max_request).then(|| {
         let text = format!("{}: {len} bytes, the limit is {}", spec.name, spec.max_request);
-        Rejection::new("request-too-large", text)
+        Rejection::new(codes::REQUEST_TOO_LARGE, text)
     })
 }
 

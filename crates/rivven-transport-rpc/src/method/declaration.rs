@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use rivven_types::codes;
+
 use crate::{
     Rejection,
     identity::{Principal, Rights},
@@ -91,11 +93,12 @@ pub(crate) fn refuse_ungranted(name: &str, sender: &Principal) -> Option<Rejecti
     if sender.access.allows_keys(&prefix, true) {
         return None;
     }
-    let message = format!(
-        "{} may not call {name}, because its certificate grants only: {granted}; issue one with `--write {prefix}`",
+    let cause = format!(
+        "{} may not call {name}, because its certificate grants only: {granted}",
         sender.name
     );
-    Some(Rejection::new("method-not-granted", message))
+    let remedy = format!("issue one with `--write {prefix}`");
+    Some(Rejection::new(codes::METHOD_NOT_GRANTED, cause).with_remedy(remedy))
 }
 
 impl<Request, Response> fmt::Debug for Declaration<Request, Response> {

@@ -52,7 +52,7 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use rivven_types::internal::lock;
+use rivven_types::{codes, internal::lock};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::{
@@ -75,6 +75,9 @@ const CALL_BYTES: usize = 4 << 10;
 /// A wait for memory or quota ends up to this long before the call's deadline, so that the rejection with the cause
 /// still reaches the caller.
 const MARGIN: Duration = Duration::from_millis(100);
+
+const SHORTAGE_REMEDY: &str =
+    "make fewer calls at a time and read their answers, or give the node more memory";
 
 type QuotaSource = Box<dyn Fn(Quota) -> Option<u64> + Send + Sync>;
 
@@ -155,11 +158,9 @@ impl Admission {
             .appends
             .take_turn(client, bytes, per_second, Duration::ZERO);
         turn.map(drop).ok_or_else(|| {
-            let message = format!(
-                "{client} appends faster than `client-appends-per-second` allows; append less, or ask an operator to \
-                 raise it"
-            );
-            Rejection::new("append-quota", message)
+            let cause = format!("{client} appends faster than `client-appends-per-second` allows");
+            let remedy = "append less, or ask an operator to raise it";
+            Rejection::new(codes::APPEND_QUOTA, cause).with_remedy(remedy)
         })
     }
 
@@ -232,7 +233,9 @@ impl Admission {
         }
         if !cost.is_read {
             let cause = format!("the answer was dropped, because {}", self.shortage(&call.holder));
-            return Err(Rejection::maybe_executed(cause).into());
+            return Err(Rejection::maybe_executed(cause)
+                .with_remedy(SHORTAGE_REMEDY)
+                .into());
         }
         // Drop the answer before waiting for memory, because the answer itself occupies that memory. The read runs
         // again afterwards.
@@ -287,11 +290,12 @@ impl Admission {
             .requests
             .take_turn(client, requests, per_second, longest_wait)
         else {
-            let message = format!(
-                "{client} makes more than {per_second} requests per second to the services of this node, where 4 KiB \
-                 count as one; make fewer, or ask an operator to raise `client-requests-per-second`"
+            let cause = format!(
+                "{client} makes more than {per_second} requests per second to the services of this node, \
+                where 4 KiB count as one"
             );
-            return Err(Rejection::new("request-quota", message));
+            let remedy = "make fewer, or ask an operator to raise `client-requests-per-second`";
+            return Err(Rejection::new(codes::REQUEST_QUOTA, cause).with_remedy(remedy));
         };
         if !wait.is_zero() {
             sleep(wait).await;
@@ -317,18 +321,17 @@ impl Admission {
     }
 
     fn overloaded(&self, holder: &Holder) -> Rejection {
-        Rejection::new("overloaded", self.shortage(holder))
+        Rejection::new(codes::OVERLOADED, self.shortage(holder)).with_remedy(SHORTAGE_REMEDY)
     }
 
-    /// Returns the message for a call that finds no free memory, with the cause and the remedy.
+    /// Cause for which a call finds no free memory.
     fn shortage(&self, holder: &Holder) -> String {
         let client = match holder.name() {
             "" => "callers without a credential",
             name => name,
         };
         format!(
-            "this node has {} MiB of memory for requests and answers, and the share of {client} is in use; make fewer \
-             calls at a time and read their answers, or give the node more memory",
+            "this node has {} MiB of memory for requests and answers, and the share of {client} is in use",
             self.memory_limit() >> 20
         )
     }

@@ -12,6 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use rivven_types::codes;
 use tokio::time::timeout_at;
 use tracing::error;
 
@@ -24,9 +25,6 @@ use crate::{
     metrics::{CallInProgress, CallMetrics, refused as count_refusal},
     stream::TransferCheck,
 };
-
-/// Rejection code: the role in the caller's certificate does not allow the method.
-const NOT_ALLOWED: &str = "role-not-allowed";
 
 impl Router {
     /// Runs the handler of method `id`. Cancel safety: that of the handler.
@@ -84,15 +82,16 @@ impl Router {
         };
         if spec.class != class {
             let text = format!("{} is not of class {:?}", spec.name, class);
-            return Some(Rejection::new("wrong-class", text));
+            return Some(Rejection::new(codes::WRONG_CLASS, text));
         }
         if !spec.roles.contains(role) {
             let text = format!("{} may not be called by the role {}", spec.name, role);
-            return Some(Rejection::new(NOT_ALLOWED, text));
+            return Some(Rejection::new(codes::ROLE_NOT_ALLOWED, text));
         }
         if expired && !spec.after_expiry {
-            let text = "the caller's certificate has expired; renew it, nothing else is answered until then";
-            return Some(Rejection::new("certificate-expired", text));
+            let cause = "the caller's certificate has expired";
+            let remedy = "renew it, nothing else is answered until then";
+            return Some(Rejection::new(codes::CERTIFICATE_EXPIRED, cause).with_remedy(remedy));
         }
         failures::refuse_len(&spec, len)
     }
@@ -103,11 +102,12 @@ impl Router {
     pub fn refuse_namesake(&self, id: u16, name_hash: Option<u32>) -> Option<Rejection> {
         let name_hash = name_hash?;
         let served = self.spec(id).filter(|spec| spec.name_hash() != Some(name_hash))?;
-        let message = format!(
-            "method {id:#06x} is `{}` here, and the call is of a method with another name; give each method its own id",
+        let cause = format!(
+            "method {id:#06x} is `{}` here, and the call is of a method with another name",
             served.name
         );
-        Some(Rejection::new("unknown-method", message))
+        let remedy = "give each method its own id";
+        Some(Rejection::new(codes::UNKNOWN_METHOD, cause).with_remedy(remedy))
     }
 
     /// Reason to refuse a call of method `id` that is meant for the leader of `partition`. `None` for a method that is not
@@ -164,7 +164,7 @@ impl Router {
         rejection: &Rejection,
     ) {
         count_refusal(class, rejection);
-        if let Some(client) = client.filter(|_| rejection.code == NOT_ALLOWED) {
+        if let Some(client) = client.filter(|_| rejection.code == codes::ROLE_NOT_ALLOWED) {
             let method = self.spec(id).map(|spec| spec.name);
             self.report_refusal(Some(&client.name), client.address, method, &rejection.code);
         }
@@ -288,5 +288,8 @@ impl Future for Handling {
 }
 
 fn unknown_method(id: u16) -> Rejection {
-    Rejection::new("unknown-method", format!("method {id:#06x} is not served here"))
+    Rejection::new(
+        codes::UNKNOWN_METHOD,
+        format!("method {id:#06x} is not served here"),
+    )
 }

@@ -11,6 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
+use rivven_types::codes;
 use tokio::{runtime::Handle, time::timeout};
 
 use crate::{
@@ -45,8 +46,9 @@ impl ProgramCalls {
             _ => Intake::CallsOfClients,
         };
         let work = self.lifecycle.admit(kind, name.into()).ok_or_else(|| {
-            let message = "this node is drained or shuts down, and takes no new calls; call another one";
-            Rejection::new("shutting-down", message)
+            let cause = "this node is drained or shuts down, and takes no new calls";
+            let remedy = "call another one";
+            Rejection::new(codes::SHUTTING_DOWN, cause).with_remedy(remedy)
         })?;
         Ok((!is_long_poll).then_some(work))
     }
@@ -54,10 +56,10 @@ impl ProgramCalls {
     /// Makes `handler` continue on a task of its own if the returned future is dropped.
     pub(super) fn run_to_end(self: Arc<Self>, handler: Answer) -> Answer {
         if self.abandoned.load(Ordering::Relaxed) >= MAX_ABANDONED {
-            let message = format!(
-                "the fixed limit of {MAX_ABANDONED} handlers runs on without a caller; back off, and give calls more time"
-            );
-            return std::future::ready(Err(Rejection::new("overloaded", message))).boxed();
+            let cause = format!("the fixed limit of {MAX_ABANDONED} handlers runs on without a caller");
+            let remedy = "back off, and give calls more time";
+            return std::future::ready(Err(Rejection::new(codes::OVERLOADED, cause).with_remedy(remedy)))
+                .boxed();
         }
         RunsToEnd {
             calls: self,

@@ -2,9 +2,9 @@
 
 use std::{io, time::Duration};
 
-use rivven_types::NodeId;
+use rivven_types::{NodeId, explain};
 
-use crate::{CallError, Outcome, Rejection};
+use crate::{CallError, Outcome, Rejection, call::FromPeer};
 
 /// Cause of a transfer without a receipt. [`TransferError::outcome`] says whether the peer may have processed
 /// the complete transfer.
@@ -16,11 +16,9 @@ pub enum TransferError {
     NotBegun(CallError),
     /// The transfer was refused, or its handler has failed; the code says why. Not done only if the library has refused the
     /// transfer before the handler began.
-    #[error("{}", CallError::Rejected(.0.clone()))]
     Rejected(Rejection),
     /// The transfer ended before all of it was sent. Not done. The peer may keep the received part, so that a
     /// retry continues from there.
-    #[error("the transfer to node {node} ended at byte {held}: {cause}")]
     Interrupted {
         /// The peer.
         node: NodeId,
@@ -30,7 +28,6 @@ pub enum TransferError {
         cause: Interruption,
     },
     /// The connection was lost, or time ran out, after everything was sent. Unknown.
-    #[error("the transfer to node {node} was sent, and its receipt did not come: {cause}")]
     MaybeExecuted {
         /// The peer.
         node: NodeId,
@@ -44,28 +41,22 @@ pub enum TransferError {
 #[non_exhaustive]
 pub enum Interruption {
     /// The connection was lost, or the peer violated the protocol. Retry.
-    #[error("{0}")]
     Lost(String),
     /// The peer has acknowledged nothing for this long: its handler hangs, or the network does not deliver.
     /// Retry, and check the peer's log.
-    #[error("no progress for {0:?}")]
     Stalled(Duration),
     /// The deadline of the transfer has passed. Retry with a later one.
-    #[error("its deadline has passed")]
     Deadline,
     /// The source of the bytes failed on this node. The peer was informed that no more bytes follow.
-    #[error("its source failed: {0}")]
     Source(#[source] io::Error),
 }
 
-impl Interruption {
-    const fn code(&self) -> &'static str {
-        match self {
-            Self::Lost(_) => "transfer-interrupted",
-            Self::Stalled(_) => "transfer-stalled",
-            Self::Deadline => "transfer-deadline",
-            Self::Source(_) => "transfer-source-failed",
-        }
+explain! {
+    impl Interruption -> &'static str {
+        Self::Lost(cause) => TRANSFER_INTERRUPTED("{cause}"),
+        Self::Stalled(duration) => TRANSFER_STALLED("no progress for {duration:?}"),
+        Self::Deadline => TRANSFER_DEADLINE("its deadline has passed"),
+        Self::Source(error) => TRANSFER_SOURCE_FAILED("its source failed: {error}"),
     }
 }
 
@@ -85,7 +76,7 @@ impl TransferError {
     }
 
     /// Outcome label in metrics. Excludes rejection codes, because handlers choose them freely.
-    pub(crate) const fn label(&self) -> &'static str {
+    pub(crate) fn label(&self) -> &'static str {
         match self {
             Self::NotBegun(_) => "not-begun",
             Self::Rejected(_) => "rejected",
@@ -93,15 +84,15 @@ impl TransferError {
             Self::MaybeExecuted { .. } => "maybe-executed",
         }
     }
+}
 
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &str {
-        match self {
-            Self::NotBegun(error) => error.code(),
-            Self::Rejected(rejection) => &rejection.code,
-            Self::Interrupted { cause, .. } => cause.code(),
-            Self::MaybeExecuted { .. } => "maybe-executed",
-        }
+explain! {
+    impl TransferError -> &str, Outcome {
+        Self::NotBegun(error) => from(error),
+        Self::Rejected(rejection) => from(FromPeer(rejection)),
+        Self::Interrupted { node, held, cause } =>
+            from(cause, "the transfer to node {node} ended at byte {held}: "),
+        Self::MaybeExecuted { node, cause } =>
+            MAYBE_EXECUTED("the transfer to node {node} was sent, and its receipt did not come: {cause}"),
     }
 }

@@ -6,6 +6,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use metrics::Counter;
+use rivven_types::codes;
 use tokio::{sync::Mutex, time::sleep_until};
 use tracing::{debug, error};
 
@@ -47,7 +48,7 @@ impl Handlers {
             let handler = Arc::clone(&handler);
             Box::pin(async move {
                 let header = crate::decode::prefix(&header).map_err(|error| {
-                    Rejection::new("malformed-request", format!("{}: {error}", spec.name))
+                    Rejection::new(codes::MALFORMED_REQUEST, format!("{}: {error}", spec.name))
                 })?;
                 let receipt = match handler(caller, header, Offered(pipe)).await {
                     Err(error) if T::ID >= FIRST_PROGRAM_ID => return Err(error.of_handler()),
@@ -256,7 +257,7 @@ impl Incoming {
 
 fn interrupted(broken: &Broken) -> Rejection {
     Rejection::new(
-        "transfer-interrupted",
+        codes::TRANSFER_INTERRUPTED,
         format!("the transfer ended before its end: {broken}"),
     )
 }
@@ -284,24 +285,27 @@ impl TransferCheck {
         rights: &Rights,
     ) -> Option<Rejection> {
         if self.closing {
-            let text = "this node is shutting down; send to another one";
-            return Some(Rejection::new("shutting-down", text));
+            let cause = "this node is shutting down";
+            let remedy = "send to another one";
+            return Some(Rejection::new(codes::SHUTTING_DOWN, cause).with_remedy(remedy));
         }
         if self.over_limit {
-            let text = "too many transfers of this sender are under way; wait for one to end";
-            return Some(Rejection::new("too-many-transfers", text));
+            let cause = "too many transfers of this sender are under way";
+            let remedy = "wait for one to end";
+            return Some(Rejection::new(codes::TOO_MANY_TRANSFERS, cause).with_remedy(remedy));
         }
         let Some(spec) = spec else {
             let text = format!("transfer {id:#06x} is not taken here");
-            return Some(Rejection::new("unknown-transfer", text));
+            return Some(Rejection::new(codes::UNKNOWN_TRANSFER, text));
         };
         if !spec.roles.contains(self.role) {
             let text = format!("{} may not be sent by the role {}", spec.name, self.role);
-            return Some(Rejection::new("role-not-allowed", text));
+            return Some(Rejection::new(codes::ROLE_NOT_ALLOWED, text));
         }
         if self.expired {
-            let text = "the sender's certificate has expired; renew it, nothing else is answered until then";
-            return Some(Rejection::new("certificate-expired", text));
+            let cause = "the sender's certificate has expired";
+            let remedy = "renew it, nothing else is answered until then";
+            return Some(Rejection::new(codes::CERTIFICATE_EXPIRED, cause).with_remedy(remedy));
         }
         if let Some(sender) = rights.sender()
             && let Some(refusal) = refuse_ungranted(spec.name, sender)
@@ -313,7 +317,7 @@ impl TransferCheck {
                 "{}: a header of {header} bytes, the limit is {}",
                 spec.name, spec.max_header
             );
-            Rejection::new("request-too-large", text)
+            Rejection::new(codes::REQUEST_TOO_LARGE, text)
         })
     }
 }

@@ -15,7 +15,7 @@ use futures_util::{
     FutureExt as _,
     future::{AbortHandle, BoxFuture, abortable},
 };
-use rivven_types::internal::lock;
+use rivven_types::{explain, internal::lock};
 use tokio::sync::watch;
 use tracing::{Dispatch, dispatcher, subscriber::NoSubscriber};
 
@@ -23,7 +23,6 @@ use super::logger::forward_to_program;
 
 /// A task without which a node cannot work has panicked, or has ended early. The node stops, and must be started again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the task `{task}` has {}", panic.as_ref().map_or_else(|| "ended".to_owned(), |text| format!("panicked: {text}")))]
 #[non_exhaustive]
 pub struct TaskFailure {
     /// Name of the task.
@@ -32,11 +31,12 @@ pub struct TaskFailure {
     pub panic: Option<String>,
 }
 
-impl TaskFailure {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        "node-failed"
+explain! {
+    impl TaskFailure -> &'static str {
+        Self { task, panic } => NODE_FAILED(
+            "the task `{task}` has {}",
+            panic.as_ref().map_or_else(|| "ended".to_owned(), |text| format!("panicked: {text}")),
+        ),
     }
 }
 

@@ -9,10 +9,9 @@ use std::{
 
 use bytes::Bytes;
 use rivven_crypto::{EntropyError, SigningKey};
-use rivven_transport_pki::internal::UNAVAILABLE;
 use rivven_transport_rpc::{CallCtx, Method, MethodSpec, Rejection};
 use rivven_transport_seal::internal::FileMode;
-use rivven_types::{PeerAddr, internal::encoding};
+use rivven_types::{Explain as _, PeerAddr, Retry, explain, internal::encoding};
 use tokio::time::{Instant, sleep};
 use zeroize::{Zeroize as _, Zeroizing};
 
@@ -34,10 +33,6 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub enum JoinError {
     /// The server at this address is not certified by the authority that the token names. The secret was not
     /// sent, and the token is still valid. The address is wrong, or the connection is intercepted.
-    #[error(
-        "the server at {addr} is not a member of the token's cluster ({cause}), and was told nothing; check the \
-         address, or have a new token made if the cluster's authority was replaced"
-    )]
     OtherAuthority {
         /// Address of the server.
         addr: PeerAddr,
@@ -45,7 +40,6 @@ pub enum JoinError {
         cause: String,
     },
     /// No issuer could be reached. The token is still valid; try again.
-    #[error("no issuer could be reached; last error, from {addr}: {cause}")]
     Unreachable {
         /// Address tried last.
         addr: PeerAddr,
@@ -53,11 +47,9 @@ pub enum JoinError {
         cause: String,
     },
     /// The issuer refused. The code says why, and whether another token is needed.
-    #[error("{}", .0.message)]
     Refused(Rejection),
     /// The issuer did not answer. The token may be spent on the key in the directory: repeat the command with
     /// the same directory to continue.
-    #[error("{addr} did not answer ({cause}); repeat the command with the same token and directory")]
     Interrupted {
         /// Address tried last.
         addr: PeerAddr,
@@ -72,18 +64,20 @@ pub enum JoinError {
     Entropy(#[from] EntropyError),
 }
 
-impl JoinError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &str {
-        match self {
-            Self::OtherAuthority { .. } => "join-other-authority",
-            Self::Unreachable { .. } => "join-unreachable",
-            Self::Refused(rejection) => &rejection.code,
-            Self::Interrupted { .. } => "join-interrupted",
-            Self::Identity(error) => error.code(),
-            Self::Entropy(_) => "no-entropy",
-        }
+explain! {
+    impl JoinError -> &str {
+        Self::OtherAuthority { addr, cause } => JOIN_OTHER_AUTHORITY(
+                "the server at {addr} is not a member of the token's cluster ({cause}), and was told \
+                 nothing",
+            )
+            remedy("check the address, or have a new token made if the cluster's authority was replaced"),
+        Self::Unreachable { addr, cause } =>
+            JOIN_UNREACHABLE("no issuer could be reached; last error, from {addr}: {cause}"),
+        Self::Refused(rejection) => from(rejection),
+        Self::Interrupted { addr, cause } => JOIN_INTERRUPTED("{addr} did not answer ({cause})")
+            remedy("repeat the command with the same token and directory"),
+        Self::Identity(error) => from(error),
+        Self::Entropy(error) => from(error),
     }
 }
 
@@ -137,9 +131,7 @@ impl JoinError {
     /// Whether another attempt, or another address, cannot help.
     fn is_final(&self) -> bool {
         match self {
-            Self::Refused(rejection) => {
-                !["shutting-down", "unknown-method", UNAVAILABLE].contains(&rejection.code.as_str())
-            }
+            Self::Refused(rejection) => rejection.explain().class.retry() != Retry::Later,
             Self::Unreachable { .. } | Self::Interrupted { .. } => false,
             Self::OtherAuthority { .. } | Self::Identity(_) | Self::Entropy(_) => true,
         }

@@ -9,14 +9,13 @@ use std::{net::SocketAddr, sync::Arc};
 use bytes::{Bytes, BytesMut};
 use quinn::{Connection, SendStream, VarInt};
 use rivven_crypto::Negotiated;
-use rivven_transport_pki::internal::UNAVAILABLE;
 use rivven_transport_rpc::{
     Caller, FairPermit, PeerIdentity, Rejection,
     identity::Rights,
     internal::{Dialler, failures},
     plain_addr,
 };
-use rivven_types::{BootEpoch, InstanceId, internal::lock};
+use rivven_types::{BootEpoch, InstanceId, codes, internal::lock};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
@@ -106,7 +105,8 @@ async fn one_call(
         }
         None => warn!(%remote, "a join call ended without an answer"),
     }
-    let is_callers_fault = matches!(&answer, Some(Err(rejection)) if rejection.code != UNAVAILABLE);
+    let is_callers_fault =
+        matches!(&answer, Some(Err(rejection)) if rejection.code != codes::JOIN_UNAVAILABLE);
     if !is_callers_fault {
         lock(&shared.incoming.join_attempts).refund(remote.ip(), Instant::now());
     }
@@ -125,8 +125,9 @@ fn refuse(shared: &Shared, method: u16, len: usize) -> Option<Rejection> {
     }
     let spec = shared.router.spec(method).filter(|spec| spec.strangers);
     let Some(spec) = spec else {
-        let text = format!("method {method:#06x} is not for callers without a certificate; join first");
-        return Some(Rejection::new("certificate-required", text));
+        let cause = format!("method {method:#06x} is not for callers without a certificate");
+        let remedy = "join first";
+        return Some(Rejection::new(codes::CERTIFICATE_REQUIRED, cause).with_remedy(remedy));
     };
     failures::refuse_len(&spec, len)
 }

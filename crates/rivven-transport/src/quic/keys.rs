@@ -7,7 +7,7 @@ use std::{
 
 use rivven_crypto::{EntropyError, hkdf_sha256, random_bytes};
 use rivven_transport_seal::internal::{KeyFile, ReadError};
-use rivven_types::internal::ShellCommand;
+use rivven_types::{explain, internal::ShellCommand};
 use zeroize::Zeroizing;
 
 /// Start of the file; 0 is the format version, which is unstable.
@@ -33,7 +33,6 @@ impl fmt::Debug for QuicKeys {
 #[non_exhaustive]
 pub enum QuicKeysError {
     /// The file cannot be read or written. Check the directory's owner, mode and free space.
-    #[error("cannot read or write the QUIC key file {}: {source}; check its owner and mode", path.display())]
     Io {
         /// Path of the file.
         path: PathBuf,
@@ -41,13 +40,11 @@ pub enum QuicKeysError {
         source: io::Error,
     },
     /// The file is readable by other users. Restrict its mode, or remove it.
-    #[error("the QUIC key file {0} can be read by others; run `{1}` or remove it", path.display(), ShellCommand::new("chmod 600").operand(path.display()))]
     Exposed {
         /// Path of the file.
         path: PathBuf,
     },
     /// The file is malformed, or was written by a later release. Remove it.
-    #[error("{} is not a QUIC key file of this release; remove it", path.display())]
     Malformed {
         /// Path of the file.
         path: PathBuf,
@@ -57,16 +54,20 @@ pub enum QuicKeysError {
     Entropy(#[from] EntropyError),
 }
 
-impl QuicKeysError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Io { .. } => "quic-key-io",
-            Self::Exposed { .. } => "quic-key-exposed",
-            Self::Malformed { .. } => "quic-key-malformed",
-            Self::Entropy(_) => "no-entropy",
-        }
+explain! {
+    impl QuicKeysError -> &'static str {
+        Self::Io { path, source } =>
+            QUIC_KEY_IO("cannot read or write the QUIC key file {}: {source}", path.display())
+            remedy("check its owner and mode"),
+        Self::Exposed { path } => QUIC_KEY_EXPOSED("the QUIC key file {} can be read by others", path.display())
+            remedy(
+                "run `{}` or remove it",
+                ShellCommand::new("chmod 600").operand(path.display()),
+            ),
+        Self::Malformed { path } =>
+            QUIC_KEY_MALFORMED("{} is not a QUIC key file of this release", path.display())
+            remedy("remove it"),
+        Self::Entropy(error) => from(error),
     }
 }
 

@@ -3,6 +3,7 @@
 //! Each renewal makes a new key, so a caller with an earlier one is a copy, such as an old image of the machine.
 
 use rivven_transport_rpc::Rejection;
+use rivven_types::codes;
 
 use crate::identity::CertificateRecord;
 
@@ -13,12 +14,11 @@ pub(super) fn refusal<'a>(
     now_s: u64,
 ) -> Option<Rejection> {
     is_replaced(presented, seen, now_s).then(|| {
-        let text = format!(
-            "{} has been renewed with a newer key, so the caller is an old copy of it; if the caller is the real node, \
-             someone else has renewed its certificate: revoke the node's certificates, and give it a new key",
-            presented.holder
-        );
-        Rejection::new("key-replaced", text)
+        let cause = format!("{} has been renewed with a newer key, so the caller is an old copy of it",
+            presented.holder);
+let remedy = "if the caller is the real node, someone else has renewed its certificate: revoke the node's \
+                certificates, and give it a new key";
+        Rejection::new(codes::KEY_REPLACED, cause).with_remedy(remedy)
     })
 }
 

@@ -18,6 +18,7 @@ use rivven_transport_rpc::{
     admission::MemoryPermit,
     internal::{failures, max_frame},
 };
+use rivven_types::codes;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{error, warn};
@@ -260,8 +261,9 @@ impl ServedStream {
         }
         // The connection of a removed peer is closed by another thread, perhaps after this request.
         if self.shared.is_denied(self.peer.node) {
-            let text = "the caller has been removed from the cluster; add it again, or stop it";
-            return Some(Rejection::new("node-removed", text));
+            let cause = "the caller has been removed from the cluster";
+            let remedy = "add it again, or stop it";
+            return Some(Rejection::new(codes::NODE_REMOVED, cause).with_remedy(remedy));
         }
         let caller = (self.role, self.expired);
         let refused = self.shared.router.refuse(method, self.class, caller, len);

@@ -6,7 +6,7 @@ use std::{
 };
 
 use rivven_crypto::{EntropyError, random_bytes};
-use rivven_types::internal::ShellCommand;
+use rivven_types::{explain, internal::ShellCommand};
 use zeroize::Zeroizing;
 
 use crate::secret_file::{self, ReadError};
@@ -29,10 +29,6 @@ impl fmt::Debug for GossipKey {
 #[non_exhaustive]
 pub enum GossipKeyError {
     /// The file does not exist or cannot be read. Copy it from another node.
-    #[error(
-        "cannot read the gossip key {}: {source}; copy that of another node, or make one with `openssl rand -hex 32`",
-        path.display()
-    )]
     Unreadable {
         /// Path of the file.
         path: PathBuf,
@@ -41,31 +37,27 @@ pub enum GossipKeyError {
     },
     /// The file is readable by everybody, or by a group that neither this process nor the file's owner
     /// belongs to. Restrict its mode.
-    #[error(
-        "the gossip key {0} can be read by others; run `{1}`, or mount it with `defaultMode: 0440` if it is \
-         a secret of Kubernetes", path.display(), ShellCommand::new("chmod 600").operand(path.display())
-    )]
     Exposed {
         /// Path of the file.
         path: PathBuf,
     },
     /// The text is not 64 hexadecimal digits.
-    #[error(
-        "a gossip key is 64 hexadecimal digits, the same on all nodes; copy that of another node, or make one with \
-         `openssl rand -hex 32`"
-    )]
     Malformed,
 }
 
-impl GossipKeyError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Unreadable { .. } => "gossip-key-unreadable",
-            Self::Exposed { .. } => "gossip-key-exposed",
-            Self::Malformed => "gossip-key-malformed",
-        }
+explain! {
+    impl GossipKeyError -> &'static str {
+        Self::Unreadable { path, source } =>
+            GOSSIP_KEY_UNREADABLE("cannot read the gossip key {}: {source}", path.display())
+            remedy("copy that of another node, or make one with `openssl rand -hex 32`"),
+        Self::Exposed { path } => GOSSIP_KEY_EXPOSED("the gossip key {} can be read by others", path.display())
+            remedy(
+                "run `{}`, or mount it with `defaultMode: 0440` if it is a secret of Kubernetes",
+                ShellCommand::new("chmod 600").operand(path.display()),
+            ),
+        Self::Malformed =>
+            GOSSIP_KEY_MALFORMED("a gossip key is 64 hexadecimal digits, the same on all nodes")
+            remedy("copy that of another node, or make one with `openssl rand -hex 32`"),
     }
 }
 

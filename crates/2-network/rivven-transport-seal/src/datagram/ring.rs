@@ -18,6 +18,7 @@ mod text;
 use std::fmt;
 
 use rivven_crypto::hkdf_sha256;
+use rivven_types::explain;
 use serde::{Deserialize, Serialize};
 
 use super::GossipKey;
@@ -91,11 +92,9 @@ impl fmt::Display for RingVersion {
 #[non_exhaustive]
 pub enum RingError {
     /// The text is not a ring, or has the format of another release.
-    #[error("this is not a valid ring of gossip keys, or another release wrote it")]
     Malformed,
     /// The ring is implausibly far ahead of this node's. Find the node that made it; if it is genuine, remove
     /// `gossip.keys` from the data directory and restart the node.
-    #[error("the ring {theirs} is implausibly far ahead of {ours}")]
     TooFarAhead {
         /// Version of this node's ring.
         ours: RingVersion,
@@ -104,14 +103,12 @@ pub enum RingError {
     },
 }
 
-impl RingError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Malformed => "gossip-keys-malformed",
-            Self::TooFarAhead { .. } => "gossip-keys-too-far-ahead",
-        }
+explain! {
+    impl RingError -> &'static str {
+        Self::Malformed =>
+            GOSSIP_KEYS_MALFORMED("this is not a valid ring of gossip keys, or another release wrote it"),
+        Self::TooFarAhead { ours, theirs } =>
+            GOSSIP_KEYS_TOO_FAR_AHEAD("the ring {theirs} is implausibly far ahead of {ours}"),
     }
 }
 

@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use rivven_crypto::{AeadKey, EntropyError, random_bytes};
 use rivven_transport_rpc::{LocalIdentity, PeerIdentity, internal::SealMetrics};
-use rivven_types::ClusterId;
+use rivven_types::{ClusterId, explain};
 
 use super::{
     GossipKeys, KeyRing, MAX_PLAINTEXT,
@@ -53,25 +53,21 @@ impl fmt::Debug for DatagramSealer {
 #[non_exhaustive]
 pub enum SealError {
     /// The plaintext is longer than [`MAX_PLAINTEXT`]. Split it.
-    #[error("{0} bytes do not fit a datagram, the limit is {MAX_PLAINTEXT}")]
     TooLong(usize),
     /// This node has no keys yet. It gets them from a peer, or takes part in creating the first ones; wait.
-    #[error("this node has no gossip keys yet; it gets them from its peers")]
     NoKeys,
     /// All counters of this start are used. Restart the node.
-    #[error("all datagram counters of this start are used; restart the node")]
     Exhausted,
 }
 
-impl SealError {
-    /// Stable code in kebab case.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::TooLong(_) => "datagram-too-long",
-            Self::NoKeys => "datagram-no-keys",
-            Self::Exhausted => "datagram-key-exhausted",
-        }
+explain! {
+    impl SealError -> &'static str {
+        Self::TooLong(len) =>
+            DATAGRAM_TOO_LONG("{len} bytes do not fit a datagram, the limit is {MAX_PLAINTEXT}"),
+        Self::NoKeys => DATAGRAM_NO_KEYS("this node has no gossip keys yet")
+            remedy("it gets them from its peers"),
+        Self::Exhausted => DATAGRAM_KEY_EXHAUSTED("all datagram counters of this start are used")
+            remedy("restart the node"),
     }
 }
 

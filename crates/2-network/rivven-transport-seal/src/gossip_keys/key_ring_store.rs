@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_transport_rpc::{CallCtx, CallError, Rejection, Router, TaskGroup, Transport};
-use rivven_types::{NodeId, internal::lock};
+use rivven_types::{Explain as _, NodeId, codes, explain, internal::lock};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -75,19 +75,14 @@ pub enum AdoptError {
     #[error(transparent)]
     File(#[from] KeyFileError),
     /// This node is stopping.
-    #[error("this node is stopping")]
     Stopping,
 }
 
-impl AdoptError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Ring(error) => error.code(),
-            Self::File(error) => error.code(),
-            Self::Stopping => "stopping",
-        }
+explain! {
+    impl AdoptError -> &'static str {
+        Self::Ring(error) => from(error),
+        Self::File(error) => from(error),
+        Self::Stopping => STOPPING("this node is stopping"),
     }
 }
 
@@ -187,7 +182,12 @@ impl KeyRingStore {
         membership: impl Fn(NodeId) -> CallerMembership + Send + Sync + 'static,
     ) {
         let membership = Arc::new(membership);
-        let refused = || Rejection::new("node-removed", "the caller has been removed from the cluster");
+        let refused = || {
+            Rejection::new(
+                codes::NODE_REMOVED,
+                "the caller has been removed from the cluster",
+            )
+        };
         let this = Arc::clone(self);
         let known = Arc::clone(&membership);
         router.register::<FetchKeys, _, _>(move |caller, theirs| {
@@ -207,12 +207,10 @@ impl KeyRingStore {
                 if !known.belongs {
                     return Err(refused());
                 }
-                let reject =
-                    |code: &str, error: &dyn std::fmt::Display| Rejection::new(code, error.to_string());
-                let ring = text.ring().map_err(|error| reject(error.code(), &error))?;
+                let ring = text.ring().map_err(|error| error.explain())?;
                 let version = ring.version();
                 let adopted = this.adopt(ring).await;
-                adopted.map_err(|error| reject(error.code(), &error))?;
+                adopted.map_err(|error| error.explain())?;
                 Ok(this.held().map_or(version, |ring| ring.version()))
             }
         });
@@ -238,9 +236,10 @@ impl KeyRingStore {
         }
         match held.filter(|_| ours > theirs) {
             Some(ring) if ring.removals() > removals => Err(Rejection::new(
-                "removals-not-applied",
-                "this node has not applied all removals that precede these keys yet; ask another one",
-            )),
+                codes::REMOVALS_NOT_APPLIED,
+                "this node has not applied all removals that precede these keys yet",
+            )
+            .with_remedy("ask another one")),
             ring => Ok(ring.map(|ring| RingText::of(&ring))),
         }
     }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use rivven_crypto::Sha256;
-use rivven_types::internal::ShellCommand;
+use rivven_types::{explain, internal::ShellCommand};
 use zeroize::Zeroizing;
 
 use crate::{
@@ -22,7 +22,6 @@ const CHECKSUM_EXTENSION: &str = "sha256";
 #[non_exhaustive]
 pub enum KeyFileError {
     /// The file cannot be read or written. Check owner, mode and free space of the directory.
-    #[error("cannot read or write the gossip keys {}: {source}; check its owner and mode", path.display())]
     Io {
         /// Path of the file.
         path: PathBuf,
@@ -30,7 +29,6 @@ pub enum KeyFileError {
         source: io::Error,
     },
     /// The disk is full. Make room and start again.
-    #[error("the disk is full, the gossip keys {} cannot be written; make room there", path.display())]
     Full {
         /// Path of the file.
         path: PathBuf,
@@ -38,30 +36,31 @@ pub enum KeyFileError {
         source: io::Error,
     },
     /// The file is readable by other users. Restrict its mode, and rotate the keys.
-    #[error("the gossip keys {0} can be read by others; run `{1}`", path.display(), ShellCommand::new("chmod 600").operand(path.display()))]
     Exposed {
         /// Path of the file.
         path: PathBuf,
     },
     /// The file is malformed, or was written by a later release. Remove it: the node gets the keys from a
     /// peer.
-    #[error("{} holds no gossip keys of this release; remove it, and the node gets them from a peer", path.display())]
     Malformed {
         /// Path of the file.
         path: PathBuf,
     },
 }
 
-impl KeyFileError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Io { .. } => "gossip-keys-io",
-            Self::Full { .. } => "disk-full",
-            Self::Exposed { .. } => "gossip-keys-exposed",
-            Self::Malformed { .. } => "gossip-keys-malformed",
-        }
+explain! {
+    impl KeyFileError -> &'static str {
+        Self::Io { path, source } =>
+            GOSSIP_KEYS_IO("cannot read or write the gossip keys {}: {source}", path.display())
+            remedy("check its owner and mode"),
+        Self::Full { path, .. } =>
+            DISK_FULL("the disk is full, the gossip keys {} cannot be written", path.display())
+            remedy("make room there"),
+        Self::Exposed { path } => GOSSIP_KEYS_EXPOSED("the gossip keys {} can be read by others", path.display())
+            remedy("run `{}`", ShellCommand::new("chmod 600").operand(path.display())),
+        Self::Malformed { path } =>
+            GOSSIP_KEYS_MALFORMED("{} holds no gossip keys of this release", path.display())
+            remedy("remove it, and the node gets them from a peer"),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Text format of a join token: `rivven-join-` followed by base32, with a checksum against typing errors.
 
 use rivven_crypto::sha256;
-use rivven_types::ClusterId;
+use rivven_types::{ClusterId, explain};
 use zeroize::Zeroizing;
 
 use super::{JoinSecret, JoinToken, MAX_ADDRESSES, TokenSpec};
@@ -28,39 +28,31 @@ pub const MAX_TOKEN_TEXT: usize = 2048;
 #[non_exhaustive]
 pub enum ParseTokenError {
     /// The text does not start with `rivven-join-`.
-    #[error(
-        "this is not a join token; a token begins with rivven-join-, as `rivven-node cert join-token` prints it"
-    )]
     NotAToken,
     /// The text has a character that is not base32, at this position.
-    #[error(
-        "the join token has a character at position {0} that no token has; copy it again, without spaces \
-         or line breaks within"
-    )]
     Character(usize),
     /// The checksum does not match: the text was cut, or a character differs.
-    #[error("the join token is damaged or cut short; copy all of it again")]
     Damaged,
     /// The token has the format of another release.
-    #[error(
-        "the join token is of version {0}, which this release does not know; use the release that made it, \
-         or have a new one made"
-    )]
     Version(u8),
     /// The checksum matches but the content is invalid, so it is not a typing error.
-    #[error("the join token is malformed: {0}; have a new one made")]
     Malformed(&'static str),
 }
 
-impl ParseTokenError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::NotAToken | Self::Character(_) | Self::Damaged => "join-token-unreadable",
-            Self::Version(_) => "join-token-version",
-            Self::Malformed(_) => "join-token-malformed",
-        }
+explain! {
+    impl ParseTokenError -> &'static str {
+        Self::NotAToken => JOIN_TOKEN_UNREADABLE("this is not a join token")
+            remedy("a token begins with rivven-join-, as `rivven-node cert join-token` prints it"),
+        Self::Character(position) =>
+            JOIN_TOKEN_UNREADABLE("the join token has a character at position {position} that no token has")
+            remedy("copy it again, without spaces or line breaks within"),
+        Self::Damaged => JOIN_TOKEN_UNREADABLE("the join token is damaged or cut short")
+            remedy("copy all of it again"),
+        Self::Version(version) =>
+            JOIN_TOKEN_VERSION("the join token is of version {version}, which this release does not know")
+            remedy("use the release that made it, or have a new one made"),
+        Self::Malformed(cause) => JOIN_TOKEN_MALFORMED("the join token is malformed: {cause}")
+            remedy("have a new one made"),
     }
 }
 
