@@ -60,10 +60,6 @@ pub(crate) struct Owners {
 }
 
 impl Owners {
-    pub(crate) const fn is_empty(&self) -> bool {
-        self.uses.is_empty()
-    }
-
     pub(crate) const fn len(&self) -> usize {
         self.uses.len()
     }

@@ -28,21 +28,6 @@ pub fn read_u64(input: &mut dyn Read) -> io::Result<u64> {
     Ok(u64::from_le_bytes(number))
 }
 
-/// Reads the version byte of a section, which must be `version`.
-///
-/// # Errors
-/// Errors of `input`, or another version.
-pub fn read_version(input: &mut dyn Read, version: u8, what: &str) -> io::Result<()> {
-    let mut found = [0];
-    input.read_exact(&mut found)?;
-    if found == [version] {
-        return Ok(());
-    }
-    Err(invalid(format!(
-        "the snapshot of {what} has an unknown version; upgrade this node"
-    )))
-}
-
 /// Writes the length in 4 bytes, then the record encoded by postcard.
 ///
 /// # Errors

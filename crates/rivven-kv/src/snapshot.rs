@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use serde::{Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 
 use crate::{
     KvEntry, KvStore, LeaseId,
@@ -17,11 +17,8 @@ use crate::{
     records::{invalid, read_record, read_u64, write_record, write_u64},
 };
 
-/// Version of a snapshot without owners.
-const VERSION: u8 = 0;
-
-/// Version of a snapshot with owners of keys and leases.
-const VERSION_WITH_OWNERS: u8 = 1;
+/// Version that is written. Version 0 has no owners of keys and leases.
+const VERSION: u8 = 1;
 
 /// Size limit in bytes of one record: key, value and numbers. Leaves room for keys and values of releases with
 /// higher limits.
@@ -42,31 +39,28 @@ impl KvStore {
     /// previous entry of each changed key. The new entry of a change is not stored: it is the previous entry of
     /// the key's next change, or the current one.
     ///
-    /// If clients own anything, the version is 1. Their number, and the number and name of each, then precede the
-    /// leases, and each lease and key ends with the number of its owner, or 0.
+    /// The number of clients that own anything, and the number and name of each, precede the leases. Each
+    /// lease and key ends with the number of its owner, or 0.
     ///
     /// # Errors
     /// Errors of `out`.
     pub fn encode(&self, out: &mut dyn Write) -> io::Result<()> {
-        let with_owners = !self.owners.is_empty();
-        out.write_all(&[if with_owners { VERSION_WITH_OWNERS } else { VERSION }])?;
+        out.write_all(&[VERSION])?;
         write_u64(out, self.revision)?;
         write_u64(out, self.history.oldest())?;
         write_u64(out, self.leases.granted())?;
-        if with_owners {
-            write_u64(out, self.owners.len() as u64)?;
-            for (id, name, _) in self.owners.iter() {
-                write_record(out, &(id, &**name))?;
-            }
+        write_u64(out, self.owners.len() as u64)?;
+        for (id, name, _) in self.owners.iter() {
+            write_record(out, &(id, &**name))?;
         }
         write_u64(out, self.leases.len() as u64)?;
         for (id, lease, deadline) in self.leases.iter() {
             let record: LeaseRecord = (id, lease.of_key, deadline.ttl_ms, deadline.at_ms);
-            write_owned(out, &record, with_owners.then_some(lease.owner))?;
+            write_record(out, &(record, lease.owner))?;
         }
         write_u64(out, self.map.len() as u64)?;
         for (key, slot) in self.map.iter() {
-            write_owned(out, &(&**key, &*slot.entry), with_owners.then_some(slot.owner))?;
+            write_record(out, &((&**key, &*slot.entry), slot.owner))?;
         }
         for (_, indexes) in self.history.revisions_from(0) {
             write_u64(out, indexes.len() as u64)?;
@@ -92,11 +86,11 @@ impl KvStore {
 pub(super) fn decode(input: &mut dyn Read, limits: Limits) -> io::Result<KvStore> {
     let mut version = [0];
     input.read_exact(&mut version)?;
-    if version > [VERSION_WITH_OWNERS] {
+    if version > [VERSION] {
         let text = "the snapshot of the key-value store has an unknown version; upgrade this node";
         return Err(invalid(text));
     }
-    let with_owners = version == [VERSION_WITH_OWNERS];
+    let with_owners = version == [VERSION];
     let revision = read_u64(input)?;
     let oldest = read_u64(input)?;
     let granted = read_u64(input)?;
@@ -126,15 +120,7 @@ pub(super) fn decode(input: &mut dyn Read, limits: Limits) -> io::Result<KvStore
     Ok(store)
 }
 
-/// Writes a record, followed by its owner if the snapshot has owners.
-fn write_owned<T: Serialize>(out: &mut dyn Write, record: &T, owner: Option<OwnerId>) -> io::Result<()> {
-    match owner {
-        Some(owner) => write_record(out, &(record, owner)),
-        None => write_record(out, record),
-    }
-}
-
-/// Reads the output of [`write_owned`], and lets the content belong to its owner.
+/// Reads a record with its owner, if the snapshot has owners, and lets the content belong to its owner.
 fn read_owned<T: DeserializeOwned>(
     store: &mut KvStore,
     with_owners: bool,

@@ -292,9 +292,9 @@ fn history_is_bounded_in_changes_and_in_bytes() {
     );
 }
 
-/// Golden bytes of format version 0. A change here is a change of the format.
+/// Golden bytes of the format versions 0 and 1. A change here is a change of the format.
 #[test]
-fn the_snapshot_is_that_of_version_0() {
+fn the_snapshot_is_that_of_version_1_and_version_0_is_read() {
     let mut store = KvStore::new();
     let lease = grant(&mut store, 1_000);
     store.execute(KvCommand::put("k", "old"));
@@ -302,7 +302,7 @@ fn the_snapshot_is_that_of_version_0() {
     store.execute(KvCommand::Compact { revision: 1 });
     store.expire(7);
     let numbers = |numbers: &[u64]| numbers.iter().flat_map(|n| n.to_le_bytes()).collect::<Vec<u8>>();
-    let expected = [
+    let version_0 = [
         b"\x00".to_vec(),
         numbers(&[2, 1, 1]),
         // One lease: id 1, not limited to one key, 1,000 ms, expires at 1,007.
@@ -315,7 +315,20 @@ fn the_snapshot_is_that_of_version_0() {
         numbers(&[1]),
         b"\x0b\0\0\0\x01k\x01\x03old\x01\x01\x01\x00".to_vec(),
     ];
-    assert_eq!(encoded(&store), expected.concat());
+    let version_1 = [
+        b"\x01".to_vec(),
+        // The same numbers, and no client. The lease and the key end with the owner 0.
+        numbers(&[2, 1, 1, 0]),
+        numbers(&[1]),
+        b"\x08\0\0\0\x01\x00\xe8\x07\x01\xef\x07\x00".to_vec(),
+        numbers(&[1]),
+        b"\x0c\0\0\0\x01k\x03new\x01\x02\x02\x01\x01\x00".to_vec(),
+        numbers(&[1]),
+        b"\x0b\0\0\0\x01k\x01\x03old\x01\x01\x01\x00".to_vec(),
+    ];
+    assert_eq!(encoded(&store), version_1.concat());
+    let read = KvStore::decode(&mut &version_0.concat()[..]).unwrap();
+    assert_eq!(encoded(&read), version_1.concat());
 }
 
 #[test]

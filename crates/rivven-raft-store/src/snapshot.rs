@@ -79,6 +79,7 @@ enum SameIndex {
 
 /// Snapshot that failed its check or could not be restored, and was set aside.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct DamagedSnapshot {
     /// Path of the file, with an extension that the store ignores.
     pub path: PathBuf,

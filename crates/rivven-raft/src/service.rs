@@ -170,7 +170,7 @@ async fn vote(
     let mut request = VoteRequest::from(request);
     if !raft.refill().admits(caller.peer.node, request.last_log_id) {
         let message = "the node lacks committed entries, and the candidate may lack them too";
-        return Err(Rejection::new("log-refilling", message));
+        return Err(Rejection::new(codes::LOG_REFILLING, message));
     }
     let asked = raft.call(move |raft| async move {
         if overrides_lease {

@@ -84,11 +84,6 @@ impl Timing {
         Duration::from_millis(self.heartbeat_ms)
     }
 
-    /// The core's own time limits for votes and for heartbeats.
-    pub const fn call_ttls(&self) -> [Duration; 2] {
-        [Duration::from_millis(self.election_min_ms), self.heartbeat()]
-    }
-
     /// Interval at which a follower checks the process of a silent leader: half a heartbeat interval.
     pub const fn leader_check_interval(&self) -> Duration {
         Duration::from_micros(self.heartbeat_ms.saturating_mul(500))

@@ -44,7 +44,7 @@ impl ProposalLimits {
     }
 
     /// Permits for `count` renewals; `None` if their limit is reached.
-    pub fn admit_renewals(&self, count: usize) -> Option<Permits<'_>> {
+    pub(crate) fn admit_renewals(&self, count: usize) -> Option<Permits<'_>> {
         let count = u32::try_from(count).ok()?;
         Some((self.renewals.try_acquire_many(count).ok()?, None))
     }

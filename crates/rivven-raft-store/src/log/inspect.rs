@@ -28,6 +28,7 @@ use crate::{codec::EntryCodec, error::StoreError};
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// Result of [`verify`] for an intact log.
+#[non_exhaustive]
 pub struct LogReport<C: RaftTypeConfig> {
     /// Path of the log.
     pub path: PathBuf,

@@ -1,7 +1,10 @@
 //! Tests of damaged files: each is rejected or harmless; none causes wrong entries or a panic.
 
+use std::assert_matches;
+
 use openraft::{RaftLogReader, storage::RaftLogStorage};
 use redb::{ReadableTable, TableDefinition};
+use rivven_raft_store::StoreError;
 
 use crate::{
     disk::Disk,
@@ -203,7 +206,7 @@ async fn a_record_of_a_newer_release_is_refused_by_its_version() {
     });
     let error = Store::open(&path, threaded()).err().unwrap();
     assert_eq!(error.code(), "log-newer-format");
-    assert!(error.to_string().contains("format version 9"), "{error}");
+    assert_matches!(error, StoreError::NewerFormat { found: 9, .. });
 }
 
 #[tokio::test]

@@ -1,7 +1,9 @@
 //! Tests of failing disks: an error stops the store at once, and reopening loses nothing acknowledged.
 
+use std::assert_matches;
+
 use openraft::{RaftLogReader, storage::RaftLogStorage};
-use rivven_raft_store::LogOptions;
+use rivven_raft_store::{LogOptions, StoreError};
 
 use crate::{
     disk::Disk,
@@ -135,12 +137,7 @@ async fn a_full_disk_is_called_by_its_name() {
         begin.elapsed() < std::time::Duration::from_secs(1),
         "refused late"
     );
-    assert!(
-        error
-            .to_string()
-            .contains("stopped after an earlier error: the disk is full"),
-        "{error}"
-    );
+    assert_matches!(store_error(&error), StoreError::Poisoned { cause } if cause.code() == "disk-full");
 }
 
 /// After a failed write, redb returns "an earlier write failed" to readers, before the writer thread can report the

@@ -1,6 +1,6 @@
 //! Tests of reopening a store: all acknowledged changes are there.
 
-use std::{fs, path::Path, sync::Arc};
+use std::{assert_matches, fs, path::Path, sync::Arc};
 
 use futures_util::{StreamExt, TryStreamExt};
 use openraft::{LogState, RaftLogReader, storage::RaftLogStorage};
@@ -97,11 +97,12 @@ async fn a_purged_log_goes_on_where_it_was() {
     };
     assert_eq!(store.get_log_state().await.unwrap(), state);
     let error = append(&mut store, entries(1, 30..31)).await.unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .contains("index 30 was appended where index 21 comes next"),
-        "{error}"
+    assert_matches!(
+        store_error(&error),
+        StoreError::OutOfOrder {
+            expected: 21,
+            found: 30
+        }
     );
     append(&mut store, entries(1, 21..23)).await.unwrap();
     assert_eq!(read_all(&mut store).await.unwrap(), entries(1, 21..23));

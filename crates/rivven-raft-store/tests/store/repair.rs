@@ -1,10 +1,10 @@
 //! Tests of a node whose snapshots are all damaged: it reports the gap, and a peer's snapshot replaces them while vote
 //! and log are kept.
 
-use std::fs;
+use std::{assert_matches, fs};
 
 use openraft::{RaftLogReader, storage::RaftLogStorage};
-use rivven_raft_store::{MemLogStore, NodeDir, SnapshotFile, SnapshotTransfer};
+use rivven_raft_store::{MemLogStore, NodeDir, SnapshotError, SnapshotFile, SnapshotTransfer};
 use rivven_types::ClusterId;
 
 use crate::{
@@ -89,7 +89,7 @@ async fn a_snapshot_that_leaves_a_gap_is_refused() {
     let snapshot = fetch(&peer, &snapshots);
     let error = snapshots.repair(&mut log, &snapshot).await.unwrap_err();
     assert_eq!(error.code(), "snapshot-too-old");
-    assert!(error.to_string().contains("begins behind entry 20"), "{error}");
+    assert_matches!(error, SnapshotError::TooOld { needed: 20, .. });
     assert!(snapshots.gap(&log.get_log_state().await.unwrap()).is_some());
     drop(snapshot);
     // The peer has a newer snapshot by now.

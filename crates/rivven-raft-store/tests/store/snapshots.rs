@@ -2,6 +2,7 @@
 //! one.
 
 use std::{
+    assert_matches,
     collections::{BTreeMap, BTreeSet},
     fs, io,
     io::Read,
@@ -432,7 +433,14 @@ fn a_snapshot_of_a_newer_codec_is_refused_and_left_alone() {
     let path = write(&open(dir.path()), 10, 100).path();
     let error = SnapshotStore::<Types, Older>::open(dir.path(), OURS).unwrap_err();
     assert_eq!(error.code(), "snapshot-newer-format");
-    assert!(error.to_string().contains("codec version 9"), "{error}");
+    assert_matches!(
+        error,
+        SnapshotError::NewerFormat {
+            what: "codec version",
+            found: 9,
+            ..
+        }
+    );
     assert!(path.exists());
     assert_eq!(read(&open(dir.path()).latest().unwrap()), content(10, 100));
 }

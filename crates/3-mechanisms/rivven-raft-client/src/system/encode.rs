@@ -17,10 +17,7 @@ use super::{
 };
 use crate::Digest;
 
-/// Version of a state without sessions of clients.
-const VERSION: u8 = 0;
-
-/// Version of a state that ends with the clients of sessions.
+/// Version of a state that ends with the clients of sessions. Version 0 ends before them.
 const VERSION_WITH_CLIENTS: u8 = 1;
 
 /// Version of a state that ends with the clients of sessions and the offset of session ids.
@@ -38,22 +35,18 @@ type SessionRecord = (SessionId, u64, Option<u64>, AppliedWindow);
 impl System {
     /// Encodes the state in this order: version, log time, last digest, finalised features; kept digests,
     /// sessions, replies and members, each list preceded by its length; removed nodes and fenced data
-    /// directories; total number of refoundings, then the list of kept ones, preceded by its length. If there are
-    /// sessions of clients, the version is 1, and the number of these sessions follows, then each with its client.
-    /// Version 2 adds the offset of session ids, and version 3 the named nodes.
+    /// directories; total number of refoundings, then the list of kept ones, preceded by its length. Then come
+    /// the number of the sessions of clients, each of them with its client, and the offset of session ids. That is
+    /// version 2. Version 3 adds the named nodes.
     ///
     /// # Errors
     /// The output has failed.
     pub fn encode(&self, out: &mut dyn Write) -> io::Result<()> {
         let owners = &self.sessions.owners;
-        let version = if self.members.names != Names::default() {
-            VERSION_WITH_NAMES
-        } else if !self.refoundings.has_fixed_gaps() {
-            VERSION_WITH_OFFSET
-        } else if owners.len() > 0 {
-            VERSION_WITH_CLIENTS
-        } else {
-            VERSION
+        // Nodes are named only from level 10 on. Until then, release 0.1.5 must be able to read the snapshot.
+        let version = match self.members.names == Names::default() {
+            true => VERSION_WITH_OFFSET,
+            false => VERSION_WITH_NAMES,
         };
         out.write_all(&[version])?;
         write_u64(out, self.log_time_ms)?;
@@ -83,15 +76,11 @@ impl System {
         for refounding in self.refoundings.iter() {
             write_record(out, refounding)?;
         }
-        if version >= VERSION_WITH_CLIENTS {
-            write_u64(out, owners.len() as u64)?;
-            for session in owners.iter() {
-                write_record(out, &session)?;
-            }
+        write_u64(out, owners.len() as u64)?;
+        for session in owners.iter() {
+            write_record(out, &session)?;
         }
-        if version >= VERSION_WITH_OFFSET {
-            write_u64(out, self.refoundings.offset)?;
-        }
+        write_u64(out, self.refoundings.offset)?;
         if version >= VERSION_WITH_NAMES {
             write_record(out, &self.members.names)?;
         }

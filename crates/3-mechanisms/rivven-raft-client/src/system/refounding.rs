@@ -99,7 +99,7 @@ pub struct Refound {
 
 impl Refound {
     /// Level of the feature `rivven` from which on numbers continue at the time of a refounding.
-    pub const TIMED_LEVEL: u32 = 7;
+    pub(crate) const TIMED_LEVEL: u32 = 7;
 }
 
 /// Refoundings of a group.
@@ -120,11 +120,6 @@ impl Refoundings {
         self.offset = continue_at(last_id, at_ms).saturating_sub(record.last_index);
         self.count = self.count.saturating_add(1);
         self.keep(record);
-    }
-
-    /// Whether the offset follows from the number of refoundings, so that a snapshot need not store it.
-    pub(crate) const fn has_fixed_gaps(&self) -> bool {
-        self.offset == self.count.saturating_mul(REFOUNDING_GAP)
     }
 
     /// Total number of refoundings.
@@ -374,7 +369,7 @@ mod tests {
             system.refound(command);
             let mut bytes = Vec::new();
             system.encode(&mut bytes).unwrap();
-            assert_eq!(bytes[0] == 0, level == 6, "earlier releases read version 0");
+            assert_eq!(bytes[0], 2);
             let mut system = System::decode(Features::default(), &mut &*bytes).unwrap();
             let session = SessionId(first_session);
             assert_eq!(

@@ -70,7 +70,7 @@ impl Reply {
     ///
     /// # Errors
     /// The bytes are not exactly one value of this type.
-    pub fn decode_response<T: serde::de::DeserializeOwned>(response: &[u8]) -> Result<T, String> {
+    pub(crate) fn decode_response<T: serde::de::DeserializeOwned>(response: &[u8]) -> Result<T, String> {
         decode_exact(response)
     }
 }

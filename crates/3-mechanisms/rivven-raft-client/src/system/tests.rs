@@ -211,7 +211,7 @@ fn a_client_at_its_quota_of_sessions_costs_others_nothing() {
         system.tick(TTL);
     }
     assert_eq!(system.sessions.owners.clients().count(), 0);
-    assert_eq!(encoded(&system)[0], 0, "the format of earlier releases");
+    assert_eq!(encoded(&system)[0], 2);
 }
 
 #[test]
@@ -371,9 +371,9 @@ fn digests_tell_every_part_of_an_entry_apart() {
     assert_eq!(chain.kept().len(), 64);
 }
 
-/// Golden bytes of format version 0. A change here is a change of the format.
+/// Golden bytes of the format versions 0 to 2. A change here is a change of the format.
 #[test]
-fn the_snapshot_is_that_of_version_0() {
+fn the_snapshot_is_that_of_version_2_and_earlier_ones_are_read() {
     let mut system = System::default();
     let session = open(&mut system, 5, 5_000);
     system.tick(9);
@@ -392,8 +392,7 @@ fn the_snapshot_is_that_of_version_0() {
     let bytes = encoded(&system);
     let number = |number: u64| number.to_le_bytes().to_vec();
     let digest = postcard::to_vec(&system.chain.last()).unwrap();
-    let expected = [
-        b"\x00".to_vec(),
+    let common = [
         number(9),
         vec![u8::try_from(digest.len()).unwrap(), 0, 0, 0],
         digest,
@@ -416,7 +415,15 @@ fn the_snapshot_is_that_of_version_0() {
         number(0),
         number(0),
     ];
-    assert_eq!(bytes, expected.concat());
+    let version_0 = [vec![0], common.concat()].concat();
+    // No session of a client.
+    let version_1 = [vec![1], common.concat(), number(0)].concat();
+    // No offset of session ids.
+    let version_2 = [vec![2], common.concat(), number(0), number(0)].concat();
+    assert_eq!(bytes, version_2);
+    for earlier in [version_0, version_1] {
+        assert_eq!(encoded(&restored(&earlier).unwrap()), version_2);
+    }
     let golden = 71_678_744_281_162_415_397_912_345_774_360_073_374;
     assert_eq!(
         system.chain.last().unwrap().value,
@@ -522,7 +529,8 @@ fn a_snapshot_with_two_replies_of_one_proposal_or_of_one_entry_is_refused() {
     let mut members = Vec::new();
     rivven_kv::records::write_u64(&mut members, 0).unwrap();
     rivven_kv::records::write_record(&mut members, &Records::default().blocked()).unwrap();
-    for _ in 0..2 {
+    // Two numbers of refoundings, the sessions of clients, and the offset of session ids.
+    for _ in 0..4 {
         rivven_kv::records::write_u64(&mut members, 0).unwrap();
     }
     let head = whole.strip_suffix(&members[..]).unwrap();

@@ -30,9 +30,6 @@ use crate::{
 /// Time limit for an answer of the leader. A change has to be committed within it.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Code with which the check of callers of a member refuses a node that asks to join.
-const NOT_LET_IN: &str = "not-let-in";
-
 /// Time limit for reading the named ids from the local state, which a blocked state machine keeps locked.
 const NAMES_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -191,8 +188,8 @@ pub(super) async fn ask_to_join_as(
         cause,
     };
     let answer = answer.map_err(|error| match error {
-        CallError::Rejected(rejection) if rejection.code == NOT_LET_IN => {
-            MemberRefusal::Refused(Refusal::new(NOT_LET_IN, rejection.message)).into()
+        CallError::Rejected(rejection) if rejection.code == codes::NOT_LET_IN => {
+            MemberRefusal::Refused(Refusal::new(codes::NOT_LET_IN, rejection.message)).into()
         }
         error => no_leader(error.to_string()),
     });

@@ -496,7 +496,7 @@ impl Records {
         let message = format!(
             "the cluster admits only named nodes; if node {node} is yours, run `rivven-node member add {node}`"
         );
-        Refusal::new("not-let-in", message)
+        Refusal::new(codes::NOT_LET_IN, message)
     }
 
     /// Refusal of a known node id with another data directory: its log and its vote are lost.
