@@ -1,5 +1,6 @@
 //! PEM encoding of keys and certificates (RFC 7468) that leaves no copies of secrets in memory.
 
+use data_encoding::BASE64;
 use zeroize::Zeroizing;
 
 /// Characters per line (RFC 7468, section 2).
@@ -7,8 +8,6 @@ const LINE: usize = 64;
 
 /// Start and end of each boundary line.
 const DASHES: &str = "-----";
-
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 /// Encodes a certificate, DER, as PEM.
 #[must_use]
@@ -19,23 +18,13 @@ pub fn certificate_pem(der: &[u8]) -> String {
 /// Encodes `der` as PEM with the given label.
 pub(crate) fn encode(label: &str, der: &[u8]) -> Zeroizing<String> {
     // Allocate the full length at once: growing the buffer would leave an unwiped copy in memory.
-    let body = der.len().div_ceil(3) * 4;
+    let body = BASE64.encode_len(der.len());
     let mut text = Zeroizing::new(String::with_capacity(body + body / LINE + 2 * label.len() + 48));
     text.push_str("-----BEGIN ");
     text.push_str(label);
     text.push_str("-----\n");
     for line in der.chunks(LINE / 4 * 3) {
-        for triple in line.chunks(3) {
-            let bits = triple
-                .iter()
-                .fold(0_u32, |bits, byte| bits << 8 | u32::from(*byte))
-                << (8 * (3 - triple.len()));
-            for at in 0..4_usize {
-                let index = bits >> (18 - 6 * at) & 63;
-                let digit = ALPHABET.get(index as usize).filter(|_| at <= triple.len());
-                text.push(digit.map_or('=', |digit| char::from(*digit)));
-            }
-        }
+        BASE64.encode_append(line, &mut text);
         text.push('\n');
     }
     text.push_str("-----END ");

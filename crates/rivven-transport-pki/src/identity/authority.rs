@@ -18,7 +18,7 @@ use super::{
     AccessRole, CertificateName, IdentityError, IssuedIdentity, KeyGrants, NodeIdentity, SanTemplate,
     Subject,
     check::MAX_CERTIFICATES,
-    explain::{constraint_fault, violates_constraints},
+    explain::{Fault, constraint_fault, violates_constraints},
     files::{CA_FILE, CA_KEY_FILE, Files, private_key, read_key},
     holder::access_of,
     name::{self, COMMON_NAME},
@@ -45,12 +45,6 @@ pub(crate) fn sections(bundle: &str) -> impl Iterator<Item = &str> {
         .split_inclusive(END_OF_CERTIFICATE)
         .take(MAX_CERTIFICATES + 1)
 }
-
-const UNSUPPORTED_KEY: &str = "it holds no Ed25519 or P-256 private key, and certificates are issued with no other; let \
-                               this authority sign an intermediate one with such a key, or issue the certificates yourself";
-
-const NO_CLUSTER: &str = "the certificate of this key names no cluster; to issue certificates, an authority needs the \
-                          subject alternative name `URI:rivven://<cluster id>/ca`";
 
 /// Length of a key identifier in bytes (RFC 7093, section 2, method 1).
 const KEY_ID_LEN: usize = 20;
@@ -129,8 +123,8 @@ impl CertificateAuthority {
             certificate_pem,
             fingerprint: sha256(&certificate),
             name: read.subject_name(),
-            subject: read.subject().to_vec(),
-            key_id: read.subject_key_id().map(<[u8]>::to_vec),
+            key_id: read.subject_key_id(),
+            subject: read.subject,
             certificate,
             key,
             template: SanTemplate::default(),
@@ -193,7 +187,11 @@ impl CertificateAuthority {
             Err(IdentityError::KeyUnsupported { .. }) => None,
             key => key?.signing_key().ok(),
         };
-        let key = key.ok_or_else(|| malformed(key_file, UNSUPPORTED_KEY))?;
+        let key = key.ok_or_else(|| IdentityError::Unsupported {
+path: key_file.to_path_buf(),
+cause: "it holds no Ed25519 or P-256 private key, and certificates are issued with no other".into(),
+remedy: "let this authority sign an intermediate one with such a key, or issue the certificates yourself",
+})?;
         let mut has_certificate = false;
         let mut has_key = false;
         for text in candidates {
@@ -211,7 +209,12 @@ impl CertificateAuthority {
         }
         Err(match (has_certificate, has_key) {
             (false, _) => malformed(ca, "it holds no certificate"),
-            (true, true) => malformed(ca, NO_CLUSTER),
+            (true, true) => IdentityError::Unsupported {
+                path: ca.to_path_buf(),
+                cause: "the certificate of this key names no cluster".into(),
+                remedy: "to issue certificates, an authority needs the subject alternative name \
+                     `URI:rivven://<cluster id>/ca`",
+            },
             (true, false) => IdentityError::KeyMismatch {
                 path: ca.to_path_buf(),
                 key: key_file.to_path_buf(),
@@ -340,7 +343,8 @@ impl CertificateAuthority {
             return Ok(issued);
         }
         let own = Certificate::read(&self.certificate).map_err(issue_error)?;
-        Err(issue_error(constraint_fault(&[&own])))
+        let Fault { cause, remedy } = constraint_fault(&[&own]);
+        Err(issue_error(format!("{cause}; {remedy}")))
     }
 
     /// Signs a certificate, PEM, for `key`. `subject` is an encoded name in place of that in `params`.

@@ -61,7 +61,7 @@ impl<'a> VerifyOptions<'a> {
 pub(super) fn put_own_first(chain: &mut [CertificateDer<'_>], key: &PrivateKey) {
     let end = |der: &CertificateDer<'_>| {
         let certificate = Certificate::read(der).ok()?;
-        (certificate.key.bytes == key.public_key()).then(|| certificate.not_after.unix_duration())
+        (certificate.key.bytes == key.public_key()).then_some(certificate.not_after)
     };
     let own = chain
         .iter()
@@ -101,7 +101,7 @@ pub(super) fn check(
     let roots: Result<Vec<_>, _> = anchors.iter().map(webpki::anchor_from_trusted_cert).collect();
     let roots = roots.map_err(|_| malformed(&files.ca, "it holds no valid certificate"))?;
     let algorithms = options.provider.tls().signature_verification_algorithms.all;
-    let last = parsed.not_after.unix_duration();
+    let last = parsed.not_after;
     let now = match WallClock::now() {
         now if options.allow_expired && now.as_secs() > last.as_secs() => UnixTime::since_unix_epoch(last),
         now => now,

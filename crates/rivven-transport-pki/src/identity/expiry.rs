@@ -85,11 +85,13 @@ impl NodeIdentity {
         let chain = path::read(&self.0.chain);
         let anchors = path::read(self.anchors());
         let (intermediates, top) = path::above(&chain, &anchors);
-        let record = |authority: &Certificate<'_>, is_trusted, is_above_node| AuthorityRecord {
+        let record = |authority: &Certificate, is_trusted, is_above_node| AuthorityRecord {
             name: authority.subject_name(),
-            id: hex(&sha256(&[authority.subject(), authority.key.bytes].concat())),
-            from_s: authority.not_before.unix_duration().as_secs(),
-            until_s: authority.not_after.unix_duration().as_secs(),
+            id: hex(&sha256(
+                &[authority.subject.as_slice(), &authority.key.bytes].concat(),
+            )),
+            from_s: authority.not_before.as_secs(),
+            until_s: authority.not_after.as_secs(),
             is_trusted,
             is_above_node,
         };

@@ -1,17 +1,12 @@
 //! Error messages for certificates that do not verify: finds the faulty link of the chain.
 
-use der::asn1::ObjectIdentifier;
 use rivven_crypto::Provider;
 use rustls_pki_types::{CertificateDer, UnixTime, pem::PemObject as _};
 use webpki::{EndEntityCert, KeyUsage};
+use x509_cert::{der::asn1::ObjectIdentifier, ext::pkix::name::GeneralName};
 
 use super::{
-    IdentityError,
-    files::Files,
-    name::COMMON_NAME,
-    path,
-    validity::validity,
-    x509::{Certificate, DIRECTORY_NAME, URI},
+    IdentityError, date_text, files::Files, name::COMMON_NAME, path, validity::validity, x509::Certificate,
 };
 
 /// Extensions that webpki understands: key usage, alternative names, basic and name constraints, distribution points of
@@ -25,6 +20,12 @@ const UNDERSTOOD: [ObjectIdentifier; 6] = [
     ObjectIdentifier::new_unwrap("2.5.29.37"),
 ];
 
+/// Property of a certificate that nodes do not accept, and the way to get one without it.
+pub(super) struct Fault {
+    pub(super) cause: String,
+    pub(super) remedy: &'static str,
+}
+
 /// Specific error for a verification of `chain` that failed with `error`.
 pub(super) fn explain(
     error: &webpki::Error,
@@ -37,14 +38,16 @@ pub(super) fn explain(
         path: files.certificate.clone(),
         cause,
     };
-    let unsupported = |cause| IdentityError::Unsupported {
+    let unsupported = |Fault { cause, remedy }| IdentityError::Unsupported {
         path: files.certificate.clone(),
         cause,
+        remedy,
     };
     let other = || {
-        unsupported(format!(
-            "the certificate does not verify ({error}); see what `openssl verify` says about it, and issue it again"
-        ))
+        unsupported(Fault {
+            cause: format!("the certificate does not verify ({error})"),
+            remedy: "see what `openssl verify` says about it, and issue it again",
+        })
     };
     let chain = path::read(chain);
     let anchors = path::read(anchors);
@@ -57,20 +60,22 @@ pub(super) fn explain(
         webpki::Error::UnsupportedCriticalExtension => {
             critical_extension(&chain).map_or_else(other, unsupported)
         }
-        webpki::Error::UnsupportedCertVersion => malformed(
-            "a certificate in it has version 1 of X.509, which has no extensions; issue it with them, in OpenSSL with \
-             `-extfile`",
-        ),
+        webpki::Error::UnsupportedCertVersion => unsupported(Fault {
+            cause: "a certificate in it has version 1 of X.509, which has no extensions".into(),
+            remedy: "issue it with them, in OpenSSL with `-extfile`",
+        }),
         webpki::Error::UnsupportedSignatureAlgorithmContext(_)
-        | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => malformed(
-            "the cryptography in use does not support its authority's signature algorithm; choose another \
-             provider with `cluster.tls_provider`, or sign with SHA-256 if it is SHA-1, which none accepts",
-        ),
+        | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => unsupported(Fault {
+            cause: "the cryptography in use does not support its authority's signature algorithm".into(),
+            remedy: "choose another provider with `cluster.tls_provider`, or sign with SHA-256 if it is SHA-1, \
+                     which none accepts",
+        }),
         webpki::Error::CaUsedAsEndEntity => malformed("it is the certificate of an authority, not of a node"),
-        webpki::Error::RequiredEkuNotFoundContext(_) => malformed(
-            "it must be usable for clients, and that of a node for servers too; issue it with the extended key usages \
-             clientAuth and serverAuth. An intermediate authority with extended key usages needs them too",
-        ),
+        webpki::Error::RequiredEkuNotFoundContext(_) => unsupported(Fault {
+            cause: "it must be usable for clients, and that of a node for servers too".into(),
+            remedy: "issue it with the extended key usages clientAuth and serverAuth. An intermediate authority \
+                     with extended key usages needs them too",
+        }),
         webpki::Error::EndEntityUsedAsCa => malformed(
             "an intermediate certificate in it is not that of an authority (basicConstraints CA:TRUE)",
         ),
@@ -113,47 +118,59 @@ pub(super) fn violates_constraints(issued: &str, authority: &CertificateDer<'_>)
 }
 
 /// Cause and remedy if the name constraints of one of `authorities` refuse a certificate.
-pub(super) fn constraint_fault(authorities: &[&Certificate<'_>]) -> String {
+pub(super) fn constraint_fault(authorities: &[&Certificate]) -> Fault {
     let mut names = Vec::new();
     for authority in authorities {
         let name = authority.subject_name();
-        let kinds = authority.constrained_kinds();
+        let constraints = authority.constrained_names();
         // webpki refuses all certificates below these constraints, also those that keep them.
-        for (kind, text) in [(URI, "URIs"), (DIRECTORY_NAME, "directory names")] {
-            if kinds.contains(&kind) {
-                return format!(
-                    "the authority `{name}` has a name constraint on {text}, which nodes cannot check; use an authority \
-                     that constrains only DNS names, IP addresses and e-mail addresses, or trust only an authority below it \
-                     in ca.pem"
-                );
-            }
+        let unchecked = constraints.iter().find_map(|constraint| match constraint {
+            GeneralName::UniformResourceIdentifier(_) => Some("URIs"),
+            GeneralName::DirectoryName(_) => Some("directory names"),
+            _ => None,
+        });
+        if let Some(text) = unchecked {
+            return Fault {
+                cause: format!(
+                    "the authority `{name}` has a name constraint on {text}, which nodes cannot check"
+                ),
+                remedy: "use an authority that constrains only DNS names, IP addresses and e-mail addresses, or trust \
+                     only an authority below it in ca.pem",
+            };
         }
-        names.extend((!kinds.is_empty()).then(|| format!("`{name}`")));
+        names.extend((!constraints.is_empty()).then(|| format!("`{name}`")));
     }
-    format!(
-        "the name constraints of the authority {} do not permit a DNS name, an IP address or another name in it; issue it \
-         without that name, since nodes need only the URI",
-        names.join(" or ")
-    )
+    Fault {
+        cause: format!(
+            "the name constraints of the authority {} do not permit a DNS name, an IP address or another \
+                name in it",
+            names.join(" or ")
+        ),
+        remedy: "issue it without that name, since nodes need only the URI",
+    }
 }
 
 /// Cause and remedy if a certificate in `chain` has a critical extension that webpki does not understand.
-fn critical_extension(chain: &[Certificate<'_>]) -> Option<String> {
+fn critical_extension(chain: &[Certificate]) -> Option<Fault> {
     chain.iter().find_map(|certificate| {
-        let mut extensions = certificate.extensions();
-        let id = extensions.find(|found| found.is_critical && !UNDERSTOOD.contains(&found.id))?.id;
-        Some(format!(
-            "the certificate of `{}` has the critical extension {id}, which nodes cannot check; issue it without marking \
-             that as critical, or put it into ca.pem if it is an authority",
-            certificate.subject_name()
-        ))
+        let mut extensions = certificate.extensions().iter();
+        let id = extensions
+            .find(|found| found.critical && !UNDERSTOOD.contains(&found.extn_id))?
+            .extn_id;
+        Some(Fault {
+            cause: format!(
+                "the certificate of `{}` has the critical extension {id}, which nodes cannot check",
+                certificate.subject_name()
+            ),
+            remedy: "issue it without marking that as critical, or put it into ca.pem if it is an authority",
+        })
     })
 }
 
 /// Follows the chain upwards from the node's certificate and reports the first faulty link.
 fn broken_link(
-    chain: &[Certificate<'_>],
-    anchors: &[Certificate<'_>],
+    chain: &[Certificate],
+    anchors: &[Certificate],
     now: UnixTime,
     files: &Files,
 ) -> Option<IdentityError> {
@@ -162,9 +179,9 @@ fn broken_link(
     let mut link = chain.first()?;
     let mut holder = None;
     for _ in chain {
-        if now.as_secs() > link.not_after.unix_duration().as_secs() {
+        if now.as_secs() > link.not_after.as_secs() {
             let path = path();
-            let not_after = link.not_after.to_string();
+            let not_after = date_text(link.not_after.as_secs());
             return Some(match holder {
                 None => IdentityError::Expired { path, not_after },
                 Some(authority) => IdentityError::AuthorityExpired {
@@ -174,10 +191,10 @@ fn broken_link(
                 },
             });
         }
-        if now.as_secs() < link.not_before.unix_duration().as_secs() {
+        if now.as_secs() < link.not_before.as_secs() {
             return Some(IdentityError::NotYetValid {
                 path: path(),
-                not_before: link.not_before.to_string(),
+                not_before: date_text(link.not_before.as_secs()),
             });
         }
         let authority = link.issuer();

@@ -38,11 +38,11 @@ pub fn record_of(subject: &Subject, certificate: &CertificateDer<'_>) -> Option<
     let backdated = if is_own { BACKDATED } else { Duration::ZERO };
     Some(CertificateRecord {
         holder: subject.clone().into(),
-        serial: hex(read.serial),
-        key: sha256(read.key.bytes),
+        serial: hex(read.serial()),
+        key: sha256(&read.key.bytes),
         issuer: read.issuer(),
-        issued_s: (read.not_before.unix_duration() + backdated).as_secs(),
-        expires_s: read.not_after.unix_duration().as_secs(),
+        issued_s: (read.not_before + backdated).as_secs(),
+        expires_s: read.not_after.as_secs(),
     })
 }
 

@@ -302,7 +302,7 @@ fn renew(
 fn key_since(certificate: &CertificateDer<'_>, key: &PrivateKey) -> Option<Duration> {
     let certificate = Certificate::read(certificate).ok()?;
     let is_own = certificate.key.bytes == key.public_key();
-    is_own.then(|| certificate.not_before.unix_duration())
+    is_own.then_some(certificate.not_before)
 }
 
 /// Reads the gossip key from any node's directory. A node without one gets the current keys from its peers.

@@ -210,7 +210,8 @@ pub(super) fn cluster_of_authority(certificate: &CertificateDer<'_>) -> Option<C
     Certificate::read(certificate)
         .ok()?
         .uris()
-        .find_map(authority_cluster)
+        .iter()
+        .find_map(|uri| authority_cluster(uri))
 }
 
 /// Cluster in an [`authority_uri`].

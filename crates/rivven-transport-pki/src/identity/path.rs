@@ -5,18 +5,18 @@ use rustls_pki_types::CertificateDer;
 use super::x509::Certificate;
 
 /// Parses the certificates that are well-formed.
-pub(super) fn read<'a>(list: &'a [CertificateDer<'_>]) -> Vec<Certificate<'a>> {
+pub(super) fn read(list: &[CertificateDer<'_>]) -> Vec<Certificate> {
     let certificates = list.iter().map(|der| Certificate::read(der));
     certificates.filter_map(Result::ok).collect()
 }
 
 /// Intermediate authorities above the first certificate of `chain`, from below, and the anchor above them. Of several
 /// certificates with one name, the one that expires last counts.
-pub(super) fn above<'a, 'der>(
-    chain: &'a [Certificate<'der>],
-    anchors: &'a [Certificate<'der>],
-) -> (Vec<&'a Certificate<'der>>, Option<&'a Certificate<'der>>) {
-    let issuer_among = |list: &'a [Certificate<'der>], link: &Certificate<'_>| {
+pub(super) fn above<'a>(
+    chain: &'a [Certificate],
+    anchors: &'a [Certificate],
+) -> (Vec<&'a Certificate>, Option<&'a Certificate>) {
+    let issuer_among = |list: &'a [Certificate], link: &Certificate| {
         let issuers = list.iter().filter(|authority| link.names_issuer(authority));
         issuers.max_by_key(|authority| authority.not_after)
     };

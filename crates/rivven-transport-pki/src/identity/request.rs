@@ -78,13 +78,13 @@ pub(super) struct ProvenKey {
 
 impl ProvenKey {
     /// Key of a certificate, for which it was proven before. `None` for other kinds of keys.
-    pub(super) fn certified(key: &PublicKey<'_>) -> Option<Self> {
+    pub(super) fn certified(key: &PublicKey) -> Option<Self> {
         let known = KINDS
             .into_iter()
             .find(|known| key.algorithm == known.key.as_ref() && key.bytes.len() == known.len)?;
         Some(Self {
             kind: known.kind,
-            public: key.bytes.to_vec(),
+            public: key.bytes.clone(),
         })
     }
 
@@ -111,7 +111,7 @@ impl ProvenKey {
         });
         let signed = verifier.is_some_and(|verifier| {
             verifier
-                .verify_signature(public, parsed.info, parsed.signature)
+                .verify_signature(&public, &parsed.info, &parsed.signature)
                 .is_ok()
         });
         // The key's algorithm identifier must match completely, including the curve of P-256. Each key must
@@ -119,7 +119,7 @@ impl ProvenKey {
         if signed && public.len() == known.len && parsed.key.algorithm == known.key.as_ref() {
             return Ok(Self {
                 kind: known.kind,
-                public: public.to_vec(),
+                public,
             });
         }
         Err(bad("it is not signed by the Ed25519 or P-256 key it is for"))
@@ -127,7 +127,7 @@ impl ProvenKey {
 }
 
 /// Whether `signature` of `message` was made with `key`, which is Ed25519 or P-256.
-pub(super) fn is_signature(key: &PublicKey<'_>, message: &[u8], signature: &[u8]) -> bool {
+pub(super) fn is_signature(key: &PublicKey, message: &[u8], signature: &[u8]) -> bool {
     let Some(known) = KINDS
         .into_iter()
         .find(|known| key.algorithm == known.key.as_ref())
@@ -139,7 +139,7 @@ pub(super) fn is_signature(key: &PublicKey<'_>, message: &[u8], signature: &[u8]
     let verifier = algorithms.iter().find(|algorithm| {
         algorithm.public_key_alg_id() == known.key && algorithm.signature_alg_id() == known.signature
     });
-    verifier.is_some_and(|verifier| verifier.verify_signature(key.bytes, message, signature).is_ok())
+    verifier.is_some_and(|verifier| verifier.verify_signature(&key.bytes, message, signature).is_ok())
 }
 
 impl PublicKeyData for ProvenKey {

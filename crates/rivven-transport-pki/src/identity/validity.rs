@@ -42,7 +42,7 @@ impl Validity {
 pub fn validity(certificate: &CertificateDer<'_>) -> Option<Validity> {
     let certificate = Certificate::read(certificate).ok()?;
     Some(Validity {
-        not_before: certificate.not_before.unix_duration(),
-        not_after: certificate.not_after.unix_duration(),
+        not_before: certificate.not_before,
+        not_after: certificate.not_after,
     })
 }

@@ -1,239 +1,212 @@
-//! Parser for some fields of certificates and signing requests. `webpki` verifies certificates.
+//! Fields of certificates and signing requests. `x509-cert` parses them, and `webpki` verifies certificates.
 
-use der::{
-    DateTime, Decode, Encode, Reader, Result, SliceReader, Tag, Tagged,
-    asn1::{AnyRef, BitStringRef, GeneralizedTime, ObjectIdentifier, UtcTime},
+use std::time::Duration;
+
+use x509_cert::{
+    SubjectPublicKeyInfo,
+    certificate::{CertificateInner, Profile, TbsCertificateInner},
+    der::{
+        Any, Decode, Encode as _, EncodeValue, Result, Tag, Tagged,
+        asn1::{BitStringRef, ObjectIdentifier},
+        oid::AssociatedOid,
+    },
+    ext::{
+        Extension,
+        pkix::{KeyUsage, NameConstraints, SubjectAltName, SubjectKeyIdentifier, name::GeneralName},
+    },
+    name::Name,
+    request::CertReq,
+    serial_number::SerialNumber,
 };
 
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
-const SUBJECT_KEY_ID: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.14");
-const KEY_USAGE: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.15");
-const ALTERNATIVE_NAMES: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.17");
-const NAME_CONSTRAINTS: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.30");
 
-/// Tags of two kinds of names (RFC 5280, section 4.2.1.6).
-pub(super) const DIRECTORY_NAME: u8 = 0xa4;
-pub(super) const URI: u8 = 0x86;
-
-/// Bit `keyCertSign` in the first byte of the key usage (RFC 5280, section 4.2.1.3).
-const KEY_CERT_SIGN: u8 = 0x04;
-
-/// Positions of the names among the signed fields of a certificate with a version.
+/// Positions of the names among the signed fields of a certificate with a version (RFC 5280, section 4.1).
 const ISSUER_FIELD: usize = 3;
 const SUBJECT_FIELD: usize = 5;
 
-/// Parsed certificate (RFC 5280, section 4.1).
-pub(crate) struct Certificate<'a> {
-    /// Serial number, big endian, without a leading zero byte.
-    pub(crate) serial: &'a [u8],
-    pub(crate) not_before: DateTime,
-    pub(crate) not_after: DateTime,
-    pub(crate) key: PublicKey<'a>,
-    issuer: AnyRef<'a>,
-    subject: AnyRef<'a>,
-    extensions: Option<AnyRef<'a>>,
+/// RFC 5280 without its limit on the length of serial numbers, which `webpki` does not enforce either.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct AnySerial;
+
+impl Profile for AnySerial {
+    fn check_serial_number(_serial: &SerialNumber<Self>) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// Parsed certificate.
+pub(crate) struct Certificate {
+    /// Start of the validity, since 1970.
+    pub(crate) not_before: Duration,
+    /// End of the validity, since 1970.
+    pub(crate) not_after: Duration,
+    pub(crate) key: PublicKey,
+    /// Encoded parts of the subject, which certificates of an authority must repeat byte by byte.
+    pub(super) subject: Vec<u8>,
+    parsed: CertificateInner<AnySerial>,
 }
 
 /// Public key of a certificate or signing request.
-pub(crate) struct PublicKey<'a> {
+pub(crate) struct PublicKey {
     /// Algorithm identifier with its parameters.
-    pub(crate) algorithm: &'a [u8],
-    pub(crate) bytes: &'a [u8],
-}
-
-/// Extension of a certificate.
-pub(super) struct Extension<'a> {
-    pub(super) id: ObjectIdentifier,
-    pub(super) is_critical: bool,
-    value: &'a [u8],
+    pub(crate) algorithm: Vec<u8>,
+    pub(crate) bytes: Vec<u8>,
 }
 
 /// Parsed signing request (PKCS #10, RFC 2986, section 4).
-pub(crate) struct Request<'a> {
+pub(crate) struct Request {
     /// Signed part of the request.
-    pub(crate) info: &'a [u8],
-    pub(crate) key: PublicKey<'a>,
+    pub(crate) info: Vec<u8>,
+    pub(crate) key: PublicKey,
     /// Algorithm identifier of the signature.
-    pub(crate) algorithm: &'a [u8],
-    pub(crate) signature: &'a [u8],
+    pub(crate) algorithm: Vec<u8>,
+    pub(crate) signature: Vec<u8>,
 }
 
-impl<'a> Certificate<'a> {
-    pub(crate) fn read(der: &'a [u8]) -> Result<Self> {
-        fields(der, |outer| {
-            let read = outer.sequence(Self::read_signed)?;
-            // Signature algorithm and signature.
-            skip(outer, 2)?;
-            Ok(read)
+impl Certificate {
+    pub(crate) fn read(der: &[u8]) -> Result<Self> {
+        let parsed = CertificateInner::<AnySerial>::from_der(der)?;
+        let signed = parsed.tbs_certificate();
+        Ok(Self {
+            not_before: signed.validity().not_before.to_unix_duration(),
+            not_after: signed.validity().not_after.to_unix_duration(),
+            key: PublicKey::of(signed.subject_public_key_info())?,
+            subject: content(signed.subject())?,
+            parsed,
         })
     }
 
-    fn read_signed(reader: &mut SliceReader<'a>) -> Result<Self> {
-        // Optional version, which X.509 v1 lacks.
-        if Tag::peek(reader)?.is_context_specific() {
-            skip(reader, 1)?;
-        }
-        let serial = of(Tag::Integer, reader.tlv_bytes()?)?;
-        let serial = serial.strip_prefix(&[0]).unwrap_or(serial);
-        // Signature algorithm.
-        skip(reader, 1)?;
-        let issuer = AnyRef::decode(reader)?;
-        let (not_before, not_after) =
-            reader.sequence(|times| Ok::<_, der::Error>((time(times)?, time(times)?)))?;
-        let subject = AnyRef::decode(reader)?;
-        let key = PublicKey::read(reader)?;
-        // Extensions are the last field, after two obsolete optional ones.
-        let mut extensions = None;
-        while !reader.is_finished() {
-            extensions = Some(AnyRef::decode(reader)?);
-        }
-        Ok(Self {
-            serial,
-            not_before,
-            not_after,
-            key,
-            issuer,
-            subject,
-            extensions,
-        })
+    /// Serial number, big endian, without a leading zero byte.
+    pub(crate) fn serial(&self) -> &[u8] {
+        let serial = self.signed().serial_number().as_bytes();
+        serial.strip_prefix(&[0]).unwrap_or(serial)
     }
 
     /// Whether the issuer's name in this certificate is the subject of `authority`.
-    pub(crate) fn names_issuer(&self, authority: &Certificate<'_>) -> bool {
-        self.issuer == authority.subject
+    pub(crate) fn names_issuer(&self, authority: &Self) -> bool {
+        self.signed().issuer() == authority.signed().subject()
     }
 
     /// Name of the issuer, for people: the common name, or else the last part of its distinguished name.
     pub(crate) fn issuer(&self) -> String {
-        short_name(self.issuer).unwrap_or_else(|_| "an authority without a name".into())
+        short_name(self.signed().issuer())
     }
 
     /// Name of the subject in the same form as [`Self::issuer`].
     pub(crate) fn subject_name(&self) -> String {
-        short_name(self.subject).unwrap_or_default()
-    }
-
-    /// Encoded parts of the subject, which certificates of an authority must repeat byte by byte.
-    pub(super) fn subject(&self) -> &'a [u8] {
-        self.subject.value()
+        short_name(self.signed().subject())
     }
 
     /// Whether the subject consists of the common name `name`, encoded as this project does.
     pub(super) fn is_named_only(&self, name: &str) -> bool {
-        attributes(self.subject).is_ok_and(|all| {
-            matches!(all[..], [(COMMON_NAME, text)] if text.tag() == Tag::Utf8String && text.value() == name.as_bytes())
-        })
+        let attributes = Vec::from_iter(self.signed().subject().iter());
+        let [only] = attributes[..] else {
+            return false;
+        };
+        only.oid == COMMON_NAME
+            && only.value.tag() == Tag::Utf8String
+            && only.value.value() == name.as_bytes()
     }
 
     /// Subject key identifier, which issued certificates repeat as their authority key identifier.
-    pub(crate) fn subject_key_id(&self) -> Option<&'a [u8]> {
-        of(Tag::OctetString, self.extension(SUBJECT_KEY_ID)?).ok()
+    pub(crate) fn subject_key_id(&self) -> Option<Vec<u8>> {
+        let id = self.extension::<SubjectKeyIdentifier>()?.ok()?;
+        Some(id.0.as_bytes().to_vec())
     }
 
     /// Whether the key may sign certificates: it has that usage, or none is named.
     pub(super) fn may_sign_certificates(&self) -> bool {
-        self.extension(KEY_USAGE).is_none_or(|usage| {
-            let first = BitStringRef::from_der(usage)
-                .ok()
-                .and_then(|bits| bits.raw_bytes().first().copied());
-            first.is_some_and(|bits| bits & KEY_CERT_SIGN != 0)
-        })
+        self.extension::<KeyUsage>()
+            .is_none_or(|usage| usage.is_ok_and(|usage| usage.key_cert_sign()))
     }
 
     /// URIs among the subject's alternative names.
-    pub(super) fn uris(&self) -> impl Iterator<Item = &'a str> {
-        let names = self.extension(ALTERNATIVE_NAMES).into_iter().flat_map(children);
-        names
-            .filter(|name| name.first() == Some(&URI))
-            .filter_map(|name| std::str::from_utf8(AnyRef::from_der(name).ok()?.value()).ok())
+    pub(super) fn uris(&self) -> Vec<String> {
+        let Some(Ok(SubjectAltName(names))) = self.extension() else {
+            return Vec::new();
+        };
+        let uri = |name| match name {
+            GeneralName::UniformResourceIdentifier(uri) => Some(uri.to_string()),
+            _ => None,
+        };
+        names.into_iter().filter_map(uri).collect()
     }
 
-    /// Tags of the kinds of names that this authority permits or excludes (RFC 5280, section 4.2.1.10).
-    pub(super) fn constrained_kinds(&self) -> Vec<u8> {
-        let lists = self.extension(NAME_CONSTRAINTS).into_iter().flat_map(children);
-        let bases = lists.flat_map(children).flat_map(children);
-        bases.filter_map(|base| base.first().copied()).collect()
+    /// Names that this authority permits or excludes (RFC 5280, section 4.2.1.10).
+    pub(super) fn constrained_names(&self) -> Vec<GeneralName> {
+        let Some(Ok(constraints)) = self.extension::<NameConstraints>() else {
+            return Vec::new();
+        };
+        let lists = [constraints.permitted_subtrees, constraints.excluded_subtrees];
+        let subtrees = lists.into_iter().flatten().flatten();
+        subtrees.map(|subtree| subtree.base).collect()
     }
 
-    /// Extensions that are well-formed.
-    pub(super) fn extensions(&self) -> impl Iterator<Item = Extension<'a>> {
-        let list = self
-            .extensions
-            .into_iter()
-            .flat_map(|list| children(list.value()));
-        list.filter_map(|der| fields(der, extension).ok())
+    pub(super) fn extensions(&self) -> &[Extension] {
+        self.signed().extensions().map_or(&[], Vec::as_slice)
     }
 
-    fn extension(&self, id: ObjectIdentifier) -> Option<&'a [u8]> {
-        self.extensions()
-            .find(|found| found.id == id)
-            .map(|found| found.value)
+    /// First extension of the type `T`, or the reason why it cannot be decoded.
+    fn extension<'a, T: Decode<'a> + AssociatedOid>(&'a self) -> Option<std::result::Result<T, T::Error>> {
+        let found = self.extensions().iter().find(|found| found.extn_id == T::OID)?;
+        Some(T::from_der(found.extn_value.as_bytes()))
+    }
+
+    fn signed(&self) -> &TbsCertificateInner<AnySerial> {
+        self.parsed.tbs_certificate()
     }
 }
 
 /// Certificate whose names are being replaced, and that must be signed again.
 ///
 /// rcgen cannot write all names: it knows no repeated attributes, such as `DC=com,DC=example`, and no parts with several.
-pub(super) struct Renamed<'a> {
+pub(super) struct Renamed {
     /// Part to sign.
     pub(super) signed: Vec<u8>,
-    algorithm: &'a [u8],
+    algorithm: Any,
 }
 
-impl<'a> Renamed<'a> {
-    /// `certificate` with another issuer and possibly subject, both as [`Certificate::subject`] returns them.
-    pub(super) fn new(certificate: &'a [u8], issuer: &[u8], subject: Option<&[u8]>) -> Result<Self> {
-        let (signed, algorithm, _) = fields(certificate, |outer| {
-            Ok((outer.tlv_bytes()?, outer.tlv_bytes()?, outer.tlv_bytes()?))
-        })?;
-        let mut content = Vec::new();
-        for (at, field) in children(signed).into_iter().enumerate() {
+impl Renamed {
+    /// `certificate` with another issuer and possibly subject, both encoded as [`Certificate::subject`].
+    pub(super) fn new(certificate: &[u8], issuer: &[u8], subject: Option<&[u8]>) -> Result<Self> {
+        let [signed, algorithm, _signature] = <[Any; 3]>::from_der(certificate)?;
+        let mut fields: Vec<Any> = signed.decode_as()?;
+        for (at, field) in fields.iter_mut().enumerate() {
             match (at, subject) {
-                (ISSUER_FIELD, _) => content.extend(encode(Tag::Sequence, issuer)?),
-                (SUBJECT_FIELD, Some(subject)) => content.extend(encode(Tag::Sequence, subject)?),
-                _ => content.extend(field),
+                (ISSUER_FIELD, _) => *field = Any::new(Tag::Sequence, issuer)?,
+                (SUBJECT_FIELD, Some(subject)) => *field = Any::new(Tag::Sequence, subject)?,
+                _ => {}
             }
         }
-        let signed = encode(Tag::Sequence, &content)?;
+        let signed = fields.to_der()?;
         Ok(Self { signed, algorithm })
     }
 
     /// Complete certificate, DER.
-    pub(super) fn with_signature(&self, signature: &[u8]) -> Result<Vec<u8>> {
-        // The first byte is the number of unused bits.
-        let bits = encode(Tag::BitString, &[&[0], signature].concat())?;
-        encode(Tag::Sequence, &[&self.signed, self.algorithm, &bits].concat())
+    pub(super) fn with_signature(self, signature: &[u8]) -> Result<Vec<u8>> {
+        let signature = Any::encode_from(&BitStringRef::from_bytes(signature)?)?;
+        [Any::from_der(&self.signed)?, self.algorithm, signature].to_der()
     }
 }
 
-impl<'a> Request<'a> {
-    pub(crate) fn read(der: &'a [u8]) -> Result<Self> {
-        fields(der, |outer| {
-            let info = outer.tlv_bytes()?;
-            let key = fields(info, |info| {
-                // Version and subject; attributes follow the key.
-                skip(info, 2)?;
-                let key = PublicKey::read(info)?;
-                skip(info, 1)?;
-                Ok(key)
-            })?;
-            Ok(Self {
-                info,
-                key,
-                algorithm: sequence(outer)?,
-                signature: BitStringRef::decode(outer)?.raw_bytes(),
-            })
+impl Request {
+    pub(crate) fn read(der: &[u8]) -> Result<Self> {
+        let request = CertReq::from_der(der)?;
+        Ok(Self {
+            info: request.info.to_der()?,
+            key: PublicKey::of(&request.info.public_key)?,
+            algorithm: content(&request.algorithm)?,
+            signature: request.signature.raw_bytes().to_vec(),
         })
     }
 }
 
-impl<'a> PublicKey<'a> {
-    fn read(reader: &mut SliceReader<'a>) -> Result<Self> {
-        reader.sequence(|info| {
-            Ok(Self {
-                algorithm: sequence(info)?,
-                bytes: BitStringRef::decode(info)?.raw_bytes(),
-            })
+impl PublicKey {
+    fn of(info: &SubjectPublicKeyInfo) -> Result<Self> {
+        Ok(Self {
+            algorithm: content(&info.algorithm)?,
+            bytes: info.subject_public_key.raw_bytes().to_vec(),
         })
     }
 }
@@ -244,80 +217,20 @@ pub(super) fn hex(bytes: &[u8]) -> String {
 }
 
 /// Last common name in a distinguished name, or else its last part, by convention the most specific one.
-fn short_name(name: AnyRef<'_>) -> Result<String> {
-    let all = attributes(name)?;
-    let chosen = all.iter().rfind(|(kind, _)| *kind == COMMON_NAME).or(all.last());
-    let text = chosen.map(|(_, text)| text.value()).unwrap_or_default();
+fn short_name(name: &Name) -> String {
+    let common = name
+        .iter()
+        .filter(|attribute| attribute.oid == COMMON_NAME)
+        .last();
+    let chosen = common.or_else(|| name.iter().last());
+    let text = chosen
+        .map(|attribute| attribute.value.value())
+        .unwrap_or_default();
     // Lossy conversion is sufficient: the name is only shown to the operator who provided the file.
-    Ok(String::from_utf8_lossy(text).replace(char::is_control, " "))
+    String::from_utf8_lossy(text).replace(char::is_control, " ")
 }
 
-/// Kinds and values of all attributes in a distinguished name.
-fn attributes(name: AnyRef<'_>) -> Result<Vec<(ObjectIdentifier, AnyRef<'_>)>> {
-    let all = values(name.value()).into_iter().flat_map(children);
-    all.map(|der| {
-        fields(der, |pair| {
-            Ok((ObjectIdentifier::decode(pair)?, AnyRef::decode(pair)?))
-        })
-    })
-    .collect()
-}
-
-/// Encoded values that follow each other in `content`, up to the first malformed one.
-fn values(content: &[u8]) -> Vec<&[u8]> {
-    let Ok(mut reader) = SliceReader::new(content) else {
-        return Vec::new();
-    };
-    std::iter::from_fn(|| reader.tlv_bytes().ok()).collect()
-}
-
-/// Encoded values within the sequence or set `der`.
-fn children(der: &[u8]) -> Vec<&[u8]> {
-    AnyRef::from_der(der).map_or_else(|_| Vec::new(), |any| values(any.value()))
-}
-
-fn encode(tag: Tag, content: &[u8]) -> Result<Vec<u8>> {
-    let any = AnyRef::new(tag, content)?;
-    let mut der = vec![0; usize::try_from(any.encoded_len()?)?];
-    any.encode_to_slice(&mut der)?;
-    Ok(der)
-}
-
-/// Reads the fields of `der`, which must be one sequence without trailing data.
-fn fields<'a, T>(der: &'a [u8], read: impl FnOnce(&mut SliceReader<'a>) -> Result<T>) -> Result<T> {
-    let mut reader = SliceReader::new(der)?;
-    let value = reader.sequence(read)?;
-    reader.finish()?;
-    Ok(value)
-}
-
-fn skip(reader: &mut SliceReader<'_>, fields: usize) -> Result<()> {
-    (0..fields).try_for_each(|_| reader.tlv_bytes().map(|_| ()))
-}
-
-/// Content of a DER value with this tag.
-fn of(tag: Tag, der: &[u8]) -> Result<&[u8]> {
-    let any = AnyRef::from_der(der)?;
-    any.tag().assert_eq(tag)?;
-    Ok(any.value())
-}
-
-/// Content of the next value, which must be a sequence.
-fn sequence<'a>(reader: &mut SliceReader<'a>) -> Result<&'a [u8]> {
-    of(Tag::Sequence, reader.tlv_bytes()?)
-}
-
-fn time(reader: &mut SliceReader<'_>) -> Result<DateTime> {
-    Ok(match Tag::peek(reader)? {
-        Tag::UtcTime => UtcTime::decode(reader)?.to_date_time(),
-        _ => GeneralizedTime::decode(reader)?.to_date_time(),
-    })
-}
-
-fn extension<'a>(reader: &mut SliceReader<'a>) -> Result<Extension<'a>> {
-    Ok(Extension {
-        id: ObjectIdentifier::decode(reader)?,
-        is_critical: Tag::peek(reader)? == Tag::Boolean && bool::decode(reader)?,
-        value: of(Tag::OctetString, reader.tlv_bytes()?)?,
-    })
+/// Encoding of `value` without its tag and length.
+fn content(value: &(impl Tagged + EncodeValue)) -> Result<Vec<u8>> {
+    Ok(Any::encode_from(value)?.value().to_vec())
 }

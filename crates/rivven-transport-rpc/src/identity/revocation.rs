@@ -4,10 +4,9 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     str::FromStr,
-    time::Duration,
 };
 
-use der::DateTime;
+use jiff::{SignedDuration, civil::DateTime};
 use serde::{Deserialize, Serialize};
 
 use super::{ParseNameError, Subject};
@@ -178,9 +177,25 @@ impl Revocations {
     }
 }
 
+const UNIX_EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+
 /// Date and time, UTC, of a moment in seconds since 1 January 1970.
 #[must_use]
 pub fn date_text(unix_s: u64) -> String {
-    let date = DateTime::from_unix_duration(Duration::from_secs(unix_s));
-    date.map_or_else(|_| "an invalid date".into(), |date| date.to_string())
+    let seconds = i64::try_from(unix_s).unwrap_or(i64::MAX);
+    // The last second of the year 9999, which certificates use for "never", is a day beyond the range of `Timestamp`.
+    let date = UNIX_EPOCH.checked_add(SignedDuration::from_secs(seconds));
+    date.map_or_else(|_| "an invalid date".into(), |date| format!("{date}Z"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dates_are_printed_up_to_the_year_9999() {
+        assert_eq!(date_text(0), "1970-01-01T00:00:00Z");
+        assert_eq!(date_text(253_402_300_799), "9999-12-31T23:59:59Z");
+        assert_eq!(date_text(u64::MAX), "an invalid date");
+    }
 }

@@ -1,10 +1,9 @@
 //! Explanations of closed connections for operators.
 
-use std::{borrow::Cow, fmt, time::Duration};
+use std::{borrow::Cow, fmt};
 
-use der::DateTime;
 use quinn::{ConnectionError, TransportErrorCode};
-use rivven_transport_pki::internal::WallClock;
+use rivven_transport_pki::identity::clock_says;
 use rivven_transport_rpc::LinkFault;
 
 /// Longest text from a peer that is quoted in a message, in characters.
@@ -155,12 +154,7 @@ fn refused(alert: u8, reason: &str) -> String {
 
 /// Current date in UTC. The time of day would make every message different.
 fn current_date() -> String {
-    let now = Duration::from_secs(WallClock::now().as_secs());
-    let now = DateTime::from_unix_duration(now).map(|now| now.to_string());
-    now.map_or_else(
-        |_| "an invalid date".into(),
-        |now| now.chars().take_while(|c| *c != 'T').collect(),
-    )
+    clock_says().chars().take_while(|c| *c != 'T').collect()
 }
 
 /// Explanation of a TLS alert about certificates (RFC 8446, section 6.2).
