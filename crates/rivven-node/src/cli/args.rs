@@ -14,6 +14,7 @@ use std::{
 
 use clap::{Args, ValueEnum};
 use rivven_transport::identity::{CertificateRecord, NodeIdentity};
+use rivven_types::codes;
 
 use self::{
     admin_address::AdminAddress,
@@ -92,9 +93,9 @@ impl AskArgs {
     fn target(&self) -> Result<Target, Failure> {
         match &self.admin {
             Some(admin) if admin.is_tls && self.admin_token.is_some() => {
-                let message = "over HTTPS, a certificate replaces the token; leave out --admin-token, and name a \
-                               certificate with --tls-dir";
-                return Err(Failure::usage("admin-token-unusable", message));
+                let cause = "over HTTPS, a certificate replaces the token";
+                let remedy = "leave out --admin-token, and name a certificate with --tls-dir";
+                return Err(Failure::new(codes::ADMIN_TOKEN_UNUSABLE, cause).with_remedy(remedy));
             }
             Some(admin) => return self.http(admin),
             None if self.admin_token.is_some() => return Ok(Target::Http(LOCAL_ADMIN)),
@@ -107,16 +108,17 @@ impl AskArgs {
     fn http(&self, admin: &AdminAddress) -> Result<Target, Failure> {
         if !admin.is_tls {
             if self.server.tls_dir.is_some() || self.server.context.is_some() {
-                let message = "a certificate is of no use over plain HTTP; write --admin https://ADDR, or leave the \
-                               certificate out";
-                return Err(Failure::usage("no-certificate", message));
+                let cause = "a certificate is of no use over plain HTTP";
+                let remedy = "write --admin https://ADDR, or leave the certificate out";
+                return Err(Failure::new(codes::NO_CERTIFICATE, cause).with_remedy(remedy));
             }
             return Ok(Target::Http(admin.resolve()?));
         }
         let Some(config) = self.server.config()? else {
-            let message = "HTTPS needs a certificate; name the directory that `rivven-node cert issue --operator NAME` \
-                           wrote with --tls-dir";
-            return Err(Failure::usage("no-certificate", message));
+            let cause = "HTTPS needs a certificate";
+            let remedy =
+                "name the directory that `rivven-node cert issue --operator NAME` wrote with --tls-dir";
+            return Err(Failure::new(codes::NO_CERTIFICATE, cause).with_remedy(remedy));
         };
         let tls = config.tls_client().map_err(unusable_certificate)?;
         Ok(Target::Https(admin.resolve()?, tls))
@@ -195,9 +197,10 @@ impl ChangeArgs {
             path => path.clone(),
         };
         let Some(path) = path else {
-            let message = "the admin token of this node is not on this machine; name a file with a token with \
-                           --admin-token, or use an operator certificate with --server and --tls-dir";
-            return Err(Failure::usage("admin-token-unusable", message));
+            let cause = "the admin token of this node is not on this machine";
+            let remedy = "name a file with a token with --admin-token, or use an operator certificate with --server \
+                          and --tls-dir";
+            return Err(Failure::new(codes::ADMIN_TOKEN_UNUSABLE, cause).with_remedy(remedy));
         };
         with_token(client, &path)
     }
@@ -206,12 +209,10 @@ impl ChangeArgs {
 /// Gives `client` the token in the file at `path`.
 fn with_token(client: AdminClient, path: &Path) -> Result<AdminClient, Failure> {
     client.with_token_from(path).map_err(|error| {
-        let message = format!(
-            "cannot use {}: {error}; run this as its owner on the machine of the asked node, or name a file with a token \
-             with --admin-token",
-            path.display()
-        );
-        Failure::usage("admin-token-unusable", message)
+        let cause = format!("cannot use {}: {error}", path.display());
+        let remedy = "run this as its owner on the machine of the asked node, or name a file with a token with \
+                      --admin-token";
+        Failure::new(codes::ADMIN_TOKEN_UNUSABLE, cause).with_remedy(remedy)
     })
 }
 

@@ -17,6 +17,7 @@ use rivven_transport::{
         Subject, issue_with_access, node_dir_name, subject_dir_name, write_cluster_with,
     },
 };
+use rivven_types::codes;
 
 use self::{
     holder::{HolderArgs, key_prefix},
@@ -215,7 +216,7 @@ fn access(
     if grants.is_empty() {
         return Ok(AccessChange { role, keys: None });
     }
-    let grants = KeyGrants::new(grants).map_err(|error| Failure::usage("bad-grant", error))?;
+    let grants = KeyGrants::new(grants).map_err(|error| Failure::new(codes::BAD_GRANT, error))?;
     let keys = Some(grants);
     Ok(AccessChange { role, keys })
 }
@@ -228,10 +229,8 @@ fn issue(
     out: &mut Output,
 ) -> Result<(), Failure> {
     let holder = holder.ok_or_else(|| {
-        Failure::usage(
-            "no-holder",
-            "the command names no certificate holder; give --node, --client or --operator",
-        )
+        Failure::new(codes::NO_HOLDER, "the command names no certificate holder")
+            .with_remedy("give --node, --client or --operator")
     })?;
     let dir = ca.join(subject_dir_name(&holder));
     let issued = issue_with_access(ca, &holder, template, access)?;

@@ -10,7 +10,10 @@ use rivven_transport::{
     Carrier,
     identity::{Access, KeyGrant, NodeIdentity, SanTemplate},
 };
-use rivven_types::internal::{ShellCommand, shell_option};
+use rivven_types::{
+    codes,
+    internal::{ShellCommand, shell_option},
+};
 use serde::Serialize;
 
 pub(crate) use self::file::{Context, Contexts};
@@ -190,11 +193,9 @@ fn set(mut contexts: Contexts, args: SetArgs, out: &mut Output) -> Result<(), Fa
 }
 
 fn incomplete(name: &str) -> Failure {
-    let message = format!(
-        "a new context needs servers and a certificate; write `{}`",
-        file::set_command(name)
-    );
-    Failure::usage("context-incomplete", message)
+    let cause = "a new context needs servers and a certificate";
+    let remedy = format!("write `{}`", file::set_command(name));
+    Failure::new(codes::CONTEXT_INCOMPLETE, cause).with_remedy(remedy)
 }
 
 /// Checks that the certificate can be used, without a connection.
@@ -210,9 +211,9 @@ fn check(context: &Context) -> Result<(), Failure> {
 
 fn show(contexts: &Contexts, name: Option<String>, out: &mut Output) -> Result<(), Failure> {
     let Some(name) = name.or_else(|| contexts.current.clone()) else {
-        let message =
-            "no context is in use; save one with `rivven-node context set NAME --server ADDR --tls-dir DIR`";
-        return Err(Failure::usage("unknown-context", message));
+        let cause = "no context is in use";
+        let remedy = "save one with `rivven-node context set NAME --server ADDR --tls-dir DIR`";
+        return Err(Failure::new(codes::UNKNOWN_CONTEXT, cause).with_remedy(remedy));
     };
     let context = contexts.find(&name)?;
     let template = context.name_template.clone().unwrap_or_default();

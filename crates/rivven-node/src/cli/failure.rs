@@ -2,10 +2,21 @@
 
 use std::{fmt, io, path::Path, process::ExitCode};
 
+use rivven_admin::BindError;
+use rivven_backup::ArchiveError;
 use rivven_cluster::{
-    Carrier, advice::Action, configuration::ConfigError, lifecycle::ClientError as ConnectError,
+    Carrier, ReadError, StartError, WriteError,
+    advice::Action,
+    configuration::ConfigError,
+    join::{JoinError, ParseTokenError},
+    lifecycle::ClientError as ConnectError,
+    locks::LockError,
+    offline::OfflineError,
 };
+use rivven_consumer::ConsumeError;
+use rivven_log::LogError;
 use rivven_transport::identity::{IdentityError, clock_says};
+use rivven_types::{Code, Explain, Explanation, codes};
 
 use super::output::{printable, printable_lines};
 use crate::client::ClientError;
@@ -15,98 +26,65 @@ const NAME_TOKEN: &str = "name a file with a valid token with --admin-token, or 
                           data directory on its machine; `rivven-node token create` creates a token, and an operator \
                           certificate with --server and --tls-dir replaces it";
 
-/// Remedy for a node that cannot prove that it knows a token.
-const ASK_EARLIER_RELEASE: &str = "until this node is upgraded, use an operator certificate with --server and --tls-dir, \
-                                   or the `rivven-node` of the node's own release";
+/// Remedy for a node of release 0.1.5, which cannot prove that it knows a token.
+const USE_CERTIFICATE: &str = "until this node is upgraded, use an operator certificate with --server and --tls-dir, or \
+                               the `rivven-node` of the node's own release";
 
-/// Kind of a failure; it selects the exit code.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FailureKind {
-    /// Wrong arguments, configuration or certificates. Exit code 2.
-    Usage,
-    /// Failure at run time: ports, disks, other processes or nodes. Exit code 1.
-    Runtime,
-    /// Exit code of a failure that is reported already: a negative result, or the failure of a command that this one
-    /// has run.
-    Command(u8),
-}
+/// Remedy for an admin address at which nothing listens.
+const NAME_NODE: &str = "check that the node runs, and name its admin address with --admin, or its QUIC address with \
+                         --server and an operator certificate with --tls-dir";
 
-/// A failed command.
+/// A failed command. The class of its code decides the exit code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
-    code: String,
-    cause: String,
+    explanation: Explanation,
     /// Whether the line breaks of the cause are its layout. Otherwise they come from a user's text, and are escaped.
     has_lines: bool,
-    help: Option<String>,
     actions: Vec<Action>,
-    kind: FailureKind,
+    /// Exit code of a failure that is reported already: a negative result, or the failure of a command that this one
+    /// has run.
+    reported: Option<u8>,
 }
 
 impl Failure {
-    /// Creates a failure from `message`, which has the form "cause; remedy" like every error text of this workspace.
-    pub(crate) fn new(kind: FailureKind, code: impl Into<String>, message: impl fmt::Display) -> Self {
-        let code = code.into();
-        let message = message.to_string();
-        // The message of a refused request ends with its code, which is printed in front instead.
-        let message = message
-            .strip_suffix(&format!(" ({code})"))
-            .map_or(message.clone(), str::to_owned);
-        let (cause, help) = match message.split_once("; ") {
-            Some((cause, help)) => (cause.to_owned(), Some(help.to_owned())),
-            None => (message, None),
-        };
-        Self {
-            code,
-            cause,
-            has_lines: false,
-            help,
-            actions: Vec::new(),
-            kind,
-        }
+    /// Creates a failure with the remedy that the table of errors has for `code`.
+    pub(crate) fn new(code: Code, cause: impl fmt::Display) -> Self {
+        Self::from(Explanation::new(code, cause))
     }
 
-    /// Cause and remedy in one line.
-    pub(crate) fn message(&self) -> String {
-        let help = self.help.as_ref().map(|help| format!("; {help}"));
-        format!("{}{}", self.cause, help.unwrap_or_default())
-    }
-
-    pub(crate) fn usage(code: &str, message: impl fmt::Display) -> Self {
-        Self::new(FailureKind::Usage, code, message)
-    }
-
-    pub(crate) fn runtime(code: &str, message: impl fmt::Display) -> Self {
-        Self::new(FailureKind::Runtime, code, message)
+    pub(crate) fn of(error: &impl Explain) -> Self {
+        Self::from(error.explain())
     }
 
     /// Creates a failure from an error without a code of its own. The text contains the chain of causes.
     pub(crate) fn other(error: &anyhow::Error) -> Self {
-        Self {
-            code: "failed".into(),
-            cause: format!("{error:#}"),
-            has_lines: true,
-            help: None,
-            actions: Vec::new(),
-            kind: FailureKind::Runtime,
-        }
+        Self::new(codes::FAILED, format_args!("{error:#}")).with_lines()
     }
 
     /// Failure that standard output or the command that this one has run reports by itself.
-    pub(crate) const fn of_command(exit_code: u8) -> Self {
+    pub(crate) fn of_command(exit_code: u8) -> Self {
         Self {
-            code: String::new(),
-            cause: String::new(),
-            has_lines: false,
-            help: None,
-            actions: Vec::new(),
-            kind: FailureKind::Command(exit_code),
+            reported: Some(exit_code),
+            ..Self::new(codes::FAILED, "")
         }
     }
 
-    /// Adds the steps of the remedy, for the JSON.
-    pub(crate) fn with_actions(mut self, actions: Vec<Action>) -> Self {
-        self.actions = actions;
+    /// Replaces the remedy.
+    pub(crate) fn with_remedy(mut self, remedy: impl fmt::Display) -> Self {
+        self.explanation = self.explanation.with_remedy(remedy);
+        self
+    }
+
+    /// Adds a further step to the remedy.
+    pub(crate) fn and_remedy(mut self, step: impl fmt::Display) -> Self {
+        self.explanation.remedy = self.explanation.remedy_or_default();
+        self.explanation = self.explanation.and_remedy(step);
+        self
+    }
+
+    /// Appends the cause of `error` to the cause, and takes its remedy.
+    pub(crate) fn because(mut self, error: &impl Explain) -> Self {
+        self.explanation = self.explanation.because(error.explain());
         self
     }
 
@@ -118,29 +96,38 @@ impl Failure {
 
     /// Puts `context` in front of the cause.
     pub(crate) fn after(mut self, context: &str) -> Self {
-        self.cause.insert_str(0, context);
+        self.explanation = self.explanation.after(context);
         self
     }
 
     /// Replaces a name in the cause.
     pub(crate) fn renaming(mut self, name: &str, by: &str) -> Self {
-        self.cause = self.cause.replace(name, by);
+        self.explanation.cause = self.explanation.cause.replace(name, by);
         self
     }
 
     /// Whether there is nothing to report.
     pub(crate) const fn is_silent(&self) -> bool {
-        matches!(self.kind, FailureKind::Command(_))
+        self.reported.is_some()
     }
 
-    /// Stable code in kebab case, listed in `docs/errors.md`.
+    /// Stable code in kebab case.
     pub(crate) fn code(&self) -> &str {
-        &self.code
+        self.explanation.code()
+    }
+
+    /// Cause and remedy in one line.
+    pub(crate) fn message(&self) -> String {
+        self.explanation.to_string()
     }
 
     /// Failure in the form of the HTTP API, unless it is silent.
     pub(crate) fn body(&self) -> Option<serde_json::Value> {
-        let mut body = serde_json::json!({ "code": self.code, "message": self.cause, "remedy": self.help });
+        let mut body = serde_json::json!({
+            "code": self.code(),
+            "message": self.explanation.cause,
+            "remedy": self.explanation.remedy_or_default(),
+        });
         if let Some(fields) = body.as_object_mut().filter(|_| !self.actions.is_empty()) {
             fields.insert("actions".to_owned(), serde_json::json!(self.actions));
         }
@@ -148,11 +135,7 @@ impl Failure {
     }
 
     pub(crate) fn exit_code(&self) -> ExitCode {
-        match self.kind {
-            FailureKind::Usage => ExitCode::from(2),
-            FailureKind::Runtime => ExitCode::from(1),
-            FailureKind::Command(code) => ExitCode::from(code),
-        }
+        ExitCode::from(self.reported.unwrap_or(self.explanation.class.exit_code()))
     }
 }
 
@@ -163,11 +146,57 @@ impl fmt::Display for Failure {
         } else {
             printable
         };
-        write!(f, "error[{}]: {}", printable(&self.code), escape(&self.cause))?;
-        match &self.help {
-            Some(help) => write!(f, "\n  help: {}", escape(help)),
+        write!(
+            f,
+            "error[{}]: {}",
+            printable(self.code()),
+            escape(&self.explanation.cause)
+        )?;
+        match self.explanation.remedy_or_default() {
+            Some(remedy) => write!(f, "\n  help: {}", escape(&remedy)),
             None => Ok(()),
         }
+    }
+}
+
+impl From<Explanation> for Failure {
+    fn from(explanation: Explanation) -> Self {
+        Self {
+            explanation,
+            has_lines: false,
+            actions: Vec::new(),
+            reported: None,
+        }
+    }
+}
+
+/// Lets `?` convert the errors to which the command line has nothing to add.
+macro_rules! from_explained {
+    ($($error:ty),+ $(,)?) => {$(
+        impl From<$error> for Failure {
+            fn from(error: $error) -> Self {
+                Self::of(&error)
+            }
+        }
+    )+};
+}
+
+from_explained!(
+    ArchiveError,
+    BindError,
+    ConnectError,
+    IdentityError,
+    JoinError,
+    LockError,
+    LogError,
+    ParseTokenError,
+    ReadError,
+    WriteError,
+);
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::new(codes::IO, error)
     }
 }
 
@@ -179,120 +208,100 @@ impl From<&clap::Error> for Failure {
             .strip_prefix("error: ")
             .and_then(|text| text.split("\n\n").next());
         let lines = paragraph.unwrap_or("the command is incomplete").lines();
-        Self {
-            code: "wrong-usage".into(),
-            cause: Vec::from_iter(lines.map(str::trim)).join(" "),
-            has_lines: false,
-            help: Some("add --help to see the arguments of the command".into()),
-            actions: Vec::new(),
-            kind: FailureKind::Usage,
-        }
+        let cause = Vec::from_iter(lines.map(str::trim)).join(" ");
+        Self::new(codes::WRONG_USAGE, cause).with_remedy("add --help to see the arguments of the command")
     }
 }
 
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
-        // The text has several lines, with the code in the first. The code is printed in front instead.
-        let code = error.code();
-        let cause = error.to_string().replacen(&format!(" ({code})"), "", 1);
-        Self {
-            code: code.to_owned(),
-            cause,
-            has_lines: true,
-            help: None,
-            actions: Vec::new(),
-            kind: FailureKind::Usage,
+        Self::of(&error).with_lines()
+    }
+}
+
+impl From<StartError> for Failure {
+    fn from(error: StartError) -> Self {
+        match error {
+            StartError::Config(error) => error.into(),
+            error => Self {
+                actions: error.actions(),
+                ..Self::of(&error)
+            },
         }
     }
 }
 
-impl From<IdentityError> for Failure {
-    fn from(error: IdentityError) -> Self {
-        Self::new(FailureKind::Usage, error.code(), error)
+impl From<OfflineError> for Failure {
+    fn from(error: OfflineError) -> Self {
+        match error {
+            OfflineError::Setup(error) => error.into(),
+            error => Self::of(&error),
+        }
     }
 }
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
-        let code = error.code().to_owned();
-        let mut failure = Self::new(FailureKind::Runtime, code, &error);
-        match error {
-            ClientError::Refused { body, .. } => {
-                failure.cause = body.message;
-                failure.help = Some(match body.code.as_str() {
-                    "token-missing" | "wrong-token" | "token-expired" => NAME_TOKEN.to_owned(),
-                    _ => body.remedy,
-                });
+        let failure = Self::of(&error);
+        match codes::find(error.code()) {
+            Some(codes::TOKEN_MISSING | codes::WRONG_TOKEN | codes::TOKEN_EXPIRED) => {
+                failure.with_remedy(NAME_TOKEN)
             }
-            ClientError::Unproven {
-                is_earlier_release: true,
-                ..
-            } => failure.help = Some(ASK_EARLIER_RELEASE.to_owned()),
-            ClientError::Unproven { .. } => failure.help = Some(NAME_TOKEN.to_owned()),
-            ClientError::Unreachable { .. } => {
-                failure.help =
-                    Some("check that the node runs, and name its admin address with --admin, or its QUIC address with \
-                          --server and an operator certificate with --tls-dir".into());
-            }
-            ClientError::NoAnswer { .. } | ClientError::NotUnderstood { .. } | ClientError::Call { .. } => {}
+            Some(codes::TOKEN_NOT_SENT) => failure.with_remedy(USE_CERTIFICATE),
+            _ if matches!(error, ClientError::Unreachable { .. }) => failure.with_remedy(NAME_NODE),
+            _ => failure,
         }
-        failure
     }
 }
 
-impl From<ConnectError> for Failure {
-    fn from(error: ConnectError) -> Self {
-        let kind = if error.is_config() {
-            FailureKind::Usage
-        } else {
-            FailureKind::Runtime
-        };
-        Self::new(kind, error.code(), error)
+impl From<ConsumeError> for Failure {
+    fn from(error: ConsumeError) -> Self {
+        let failure = Self::of(&error);
+        match error {
+            ConsumeError::Partition {
+                cause: LogError::OffsetOutOfRange { .. } | LogError::Truncated { .. },
+                ..
+            } => failure.and_remedy("use `--out-of-range earliest` or `rivven-node group reset`"),
+            _ => failure,
+        }
     }
 }
 
 /// Failure of a command that could not connect over `carrier`.
 pub(crate) fn not_connected(error: ConnectError, carrier: Carrier) -> Failure {
-    if carrier == Carrier::Quic && error.code() == "no-node-answered" {
-        let message = format!("{error}. A TCP tunnel or load balancer needs --carrier tcp");
-        return Failure::runtime(error.code(), message);
+    if carrier == Carrier::Quic && error.code() == codes::NO_NODE_ANSWERED {
+        return Failure::of(&error).and_remedy("a TCP tunnel or load balancer needs --carrier tcp");
     }
     unusable_certificate(error)
-}
-
-impl From<io::Error> for Failure {
-    fn from(error: io::Error) -> Self {
-        Self::runtime("io", error)
-    }
 }
 
 /// Failure of a certificate in the directory of a person or program, with the command that creates one.
 pub(crate) fn unusable_certificate(error: ConnectError) -> Failure {
     match &error {
         ConnectError::Identity(IdentityError::Missing { path }) => {
-            let message = format!(
-                "{} does not exist; name the directory that `rivven-node cert issue --operator NAME` wrote with \
-                 --tls-dir",
-                path.display()
-            );
-            Failure::usage(error.code(), message)
+            let cause = format!("{} does not exist", path.display());
+            let remedy =
+                "name the directory that `rivven-node cert issue --operator NAME` wrote with --tls-dir";
+            Failure::new(codes::IDENTITY_MISSING, cause).with_remedy(remedy)
         }
         ConnectError::Identity(IdentityError::Expired { path, not_after }) => {
-            let message = format!(
-                "the certificate {} expired on {not_after}, and this machine's clock says {}; renew it with \
-                 `rivven-node cert issue --ca DIR --operator NAME`, where DIR holds the authority's ca.pem and ca.key",
+            let cause = format!(
+                "the certificate {} expired on {not_after}, and this machine's clock says {}",
                 path.display(),
                 clock_says()
             );
-            Failure::usage(error.code(), message)
+            let remedy = "renew it with `rivven-node cert issue --ca DIR --operator NAME`, where DIR holds the \
+                          authority's ca.pem and ca.key";
+            Failure::new(codes::CERTIFICATE_EXPIRED, cause).with_remedy(remedy)
         }
         ConnectError::NotAClient { tls_dir, node } => {
-            let message = format!(
-                "{} holds the certificate of node {node}, which only that node may use; create one for yourself with \
-                 `rivven-node cert issue --operator NAME`, and name its directory with --tls-dir",
+            let cause = format!(
+                "{} holds the certificate of node {node}, which only that node may use",
                 tls_dir.display()
             );
-            Failure::usage(error.code(), message)
+            let remedy = "create one for yourself with `rivven-node cert issue --operator NAME`, and name its \
+                          directory with --tls-dir";
+            Failure::new(codes::NOT_A_CLIENT, cause).with_remedy(remedy)
         }
         _ => error.into(),
     }
@@ -300,11 +309,22 @@ pub(crate) fn unusable_certificate(error: ConnectError) -> Failure {
 
 /// A file that cannot be written.
 pub(crate) fn not_written(path: &Path, error: &io::Error) -> Failure {
-    let message = format!(
-        "cannot write {}: {error}; check the directory and the free space",
-        path.display()
-    );
-    Failure::runtime("file-not-written", message)
+    let cause = format!("cannot write {}: {error}", path.display());
+    Failure::new(codes::FILE_NOT_WRITTEN, cause).with_remedy("check the directory and the free space")
+}
+
+/// Failure of a store of records, which reports its errors as I/O errors.
+pub(crate) fn store_failed(error: &io::Error) -> Failure {
+    let inner = error.get_ref();
+    let of_log = inner
+        .and_then(|inner| inner.downcast_ref::<LogError>())
+        .map(Failure::of);
+    let of_store = inner
+        .and_then(|inner| inner.downcast_ref::<Explanation>())
+        .map(Failure::of);
+    of_log
+        .or(of_store)
+        .unwrap_or_else(|| Failure::new(codes::STORE_UNUSABLE, error))
 }
 
 #[cfg(test)]
@@ -314,27 +334,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cause_and_remedy_stand_on_lines_of_their_own() {
-        let failure = Failure::runtime("port-in-use", "the port is taken; choose another; or wait");
-        let text = "error[port-in-use]: the port is taken\n  help: choose another; or wait";
+    fn cause_and_remedy_stand_whole_on_lines_of_their_own() {
+        let failure =
+            Failure::new(codes::KEY_NOT_FOUND, "no key a; b").with_remedy("choose another; or wait");
+        let text = "error[key-not-found]: no key a; b\n  help: choose another; or wait";
         assert_eq!(failure.to_string(), text);
     }
 
     #[test]
-    fn a_code_is_shown_once() {
-        let failure = Failure::runtime(
-            "empty-key",
-            "the write was refused: the key is empty; name it (empty-key)",
-        );
-        let text = "error[empty-key]: the write was refused: the key is empty\n  help: name it";
-        assert_eq!(failure.to_string(), text);
+    fn the_table_supplies_the_exit_code_and_a_missing_remedy() {
+        for (code, exit_code) in [(codes::NO_CERTIFICATE, 2), (codes::KEY_NOT_FOUND, 1)] {
+            let failure = Failure::new(code, "cause");
+            assert_eq!(failure.exit_code(), ExitCode::from(exit_code));
+            assert_eq!(failure.body().unwrap()["remedy"], code.default_remedy());
+        }
+    }
+
+    /// The unit of systemd does not restart a node after exit code 2.
+    #[test]
+    fn a_node_that_can_heal_by_itself_exits_with_1() {
+        for code in [
+            codes::PORT_IN_USE,
+            codes::DISK_FULL,
+            codes::DATA_DIR_LOCKED,
+            codes::STORE_UNUSABLE,
+            codes::NODE_FAILED,
+        ] {
+            assert_eq!(Failure::new(code, "").exit_code(), ExitCode::from(1), "{code}");
+        }
     }
 
     #[test]
-    fn a_configuration_mistake_keeps_its_place() {
+    fn a_configuration_mistake_keeps_its_place_and_shows_its_code_once() {
         let error = ClusterConfig::from_yaml_str("cluster: { node_idd: 1 }", "n.yaml").unwrap_err();
         let text = Failure::from(error).to_string();
-        assert!(text.starts_with("error[config-unknown-key]: "), "{text}");
+        assert_eq!(text.matches("config-unknown-key").count(), 1, "{text}");
         assert!(text.contains("n.yaml:1:12") && text.contains("node_id"), "{text}");
     }
 }

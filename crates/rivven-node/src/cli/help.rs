@@ -7,7 +7,10 @@ use clap::Command;
 /// Commands by task, in the order of the help. A command that is not listed appears under "More".
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Run nodes", &["run", "config", "cert", "found", "demo"]),
-    ("See how the cluster is", &["status", "doctor", "debug"]),
+    (
+        "See how the cluster is",
+        &["status", "doctor", "debug", "explain"],
+    ),
     (
         "Change the cluster",
         &[
@@ -145,6 +148,10 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
             "debug --out incident.tar",
             "debug --out - > incident.tar",
         ],
+    ),
+    (
+        "explain",
+        &["explain no-leader", "explain link-full -o json", "explain"],
     ),
     ("member list", &["member list -o wide"]),
     ("member add", &["member add 4 --role observer"]),

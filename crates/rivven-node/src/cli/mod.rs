@@ -7,6 +7,7 @@ mod cluster;
 mod context;
 mod data_dir;
 mod demo;
+mod explain;
 mod failure;
 mod help;
 mod kv;
@@ -29,6 +30,7 @@ use std::{
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
+use rivven_types::codes;
 
 pub use self::run::trim_allocator;
 use self::{
@@ -49,6 +51,7 @@ use self::{
         check, idle,
         reset::{self, ResetArgs},
     },
+    explain::ExplainArgs,
     failure::Failure,
     kv::{
         KvCommand,
@@ -139,6 +142,10 @@ enum Command {
     /// Exit codes: 0 if an archive was written, even with parts missing; 1 if no node answers, or if the file cannot be
     /// written; 2 for wrong usage.
     Debug(DebugArgs),
+    /// Describe the code of an error or a finding, and say what to do. Needs no node.
+    ///
+    /// For an error, the command also shows the HTTP status, the exit code, and whether a retry can help.
+    Explain(ExplainArgs),
     /// Read, write and watch keys as a client of the cluster.
     #[command(subcommand)]
     Kv(KvCommand),
@@ -292,6 +299,7 @@ fn run_command(command: Command, out: &mut Output) -> Result<(), Failure> {
         Command::Status(args) => status::run(&args, out),
         Command::Doctor(args) => doctor::run(&args, out),
         Command::Debug(args) => debug::run(&args, out),
+        Command::Explain(args) => explain::run(&args, out),
         Command::Kv(command) => kv::run(command, out),
         Command::Produce(args) => produce::run(&args, out),
         Command::Consume(args) => consume::run(&args, out),
@@ -335,11 +343,9 @@ fn end(result: Result<(), Failure>, written: io::Result<()>) -> ExitCode {
             return ExitCode::from(OUTPUT_CLOSED);
         }
         (Ok(()), Err(error)) => {
-            let message = format!(
-                "cannot write to standard output: {error}; the command has taken effect, so only ask for its result \
-                 again"
-            );
-            Failure::runtime("output-lost", message)
+            let cause = format!("cannot write to standard output: {error}");
+            let remedy = "the command has taken effect, so only ask for its result again";
+            Failure::new(codes::OUTPUT_LOST, cause).with_remedy(remedy)
         }
     };
     if !failure.is_silent() {

@@ -12,11 +12,12 @@ mod reload;
 use std::{io::ErrorKind, path::Path, time::Duration};
 
 use rivven_admin::{
-    AdminOptions, AdminService, AdminToken, BindError, HealthService, MetricsRecorder, Startup, bind_health,
+    AdminOptions, AdminService, AdminToken, HealthService, MetricsRecorder, Startup, bind_health,
 };
-use rivven_cluster::{AnonymousAccess, Cluster, ClusterConfig, StartError};
+use rivven_cluster::{AnonymousAccess, Cluster, ClusterConfig};
 use rivven_log::{Log, LogOptions, SegmentStore};
 use rivven_transport::{Lifecycle, TaskGroup, identity::dns_name};
+use rivven_types::codes;
 use tokio::{
     net::TcpListener,
     runtime::Handle,
@@ -26,7 +27,12 @@ use tokio::{
 use tracing::{error, info, warn};
 
 use self::reload::Reload;
-use super::{args::RunArgs, failure::Failure, output::Output, runtime::block_on};
+use super::{
+    args::RunArgs,
+    failure::{Failure, store_failed},
+    output::Output,
+    runtime::block_on,
+};
 use crate::{
     harness::token_path,
     signal::{Hangup, Stop},
@@ -183,7 +189,7 @@ async fn start(config: ClusterConfig, stop: &mut Stop) -> Result<Option<Cluster>
         }
         started = starting.join_next() => match started {
             Some(Ok(Some(started))) => Ok(Some(started.inspect(|cluster| cluster.return_memory(trim_allocator))?)),
-            Some(Err(panic)) => Err(Failure::runtime("node-failed", panic)),
+            Some(Err(panic)) => Err(Failure::new(codes::NODE_FAILED, panic)),
             Some(Ok(None)) | None => Ok(None),
         },
     }
@@ -196,17 +202,16 @@ fn check_no_records(config: &ClusterConfig) -> Result<(), Failure> {
         .dir
         .clone()
         .or_else(|| Some(config.data_dir.as_ref()?.join("records")));
-    match dir.filter(|dir| config.records.enabled.is_none() && dir.join("owner.json").exists()) {
-        None => Ok(()),
-        Some(dir) => Err(Failure::usage(
-            "records-not-enabled",
-            format!(
-                "{} is a store of records, which this node would not serve; pass --records, or set `records.enabled` to \
-                 true. With false it starts without them",
-                dir.display()
-            ),
-        )),
-    }
+    let Some(dir) = dir.filter(|dir| config.records.enabled.is_none() && dir.join("owner.json").exists())
+    else {
+        return Ok(());
+    };
+    let cause = format!(
+        "{} is a store of records, which this node would not serve",
+        dir.display()
+    );
+    let remedy = "pass --records, or set `records.enabled` to true. With false it starts without them";
+    Err(Failure::new(codes::RECORDS_NOT_ENABLED, cause).with_remedy(remedy))
 }
 
 /// Starts the node, with a store of records if the configuration asks for one. Blocks.
@@ -223,9 +228,9 @@ async fn start_node(config: ClusterConfig) -> Result<Cluster, Failure> {
     let mut options = LogOptions::default();
     options.max_bytes = config.records.max_size_mib.map(|mib| mib.saturating_mul(1 << 20));
     let log = SegmentStore::open(dir).and_then(|store| Log::open(store, options));
-    let log = log.map_err(|error| Failure::runtime("store-unusable", error))?;
+    let log = log.map_err(|error| store_failed(&error))?;
     let cluster = Box::pin(Cluster::start_with(config, log)).await?;
-    rivven_group::serve(&cluster).map_err(|error| Failure::runtime(error.code(), &error))?;
+    rivven_group::serve(&cluster).map_err(|error| Failure::of(&error))?;
     Ok(cluster)
 }
 
@@ -260,8 +265,9 @@ async fn wait_for_stop(
         supervisor.alive(cluster);
     };
     error!(cause, "the node has failed");
-    let message = format!("the node has failed: {cause}; correct the cause and start it again");
-    Err(Failure::runtime("node-failed", message))
+    let cause = format!("the node has failed: {cause}");
+    let remedy = "correct the cause and start it again";
+    Err(Failure::new(codes::NODE_FAILED, cause).with_remedy(remedy))
 }
 
 /// Hands over the work of the node and stops it. A second request to stop skips the rest of the handover.
@@ -275,17 +281,16 @@ async fn shut_down(cluster: &Cluster, stop: &mut Stop) {
 
 /// Loads the admin token of the node, or creates it on the first start.
 fn token(path: &Path) -> Result<AdminToken, Failure> {
-    let fresh = AdminToken::from_random(
-        rivven_transport::random_bytes().map_err(|error| Failure::runtime(error.code(), error))?,
-    );
+    let fresh =
+        AdminToken::from_random(rivven_transport::random_bytes().map_err(|error| Failure::of(&error))?);
     AdminToken::load_or_create(path, fresh).map_err(|error| {
         let (code, remedy) = match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-                ("disk-full", "make room and start it again")
+                (codes::DISK_FULL, "make room and start it again")
             }
-            _ => ("admin-token-unusable", "check its owner and mode"),
+            _ => (codes::ADMIN_TOKEN_UNUSABLE, "check its owner and mode"),
         };
-        Failure::runtime(code, format!("cannot use {}: {error}; {remedy}", path.display()))
+        Failure::new(code, format!("cannot use {}: {error}", path.display())).with_remedy(remedy)
     })
 }
 
@@ -293,26 +298,6 @@ fn address(listener: &TcpListener) -> String {
     listener
         .local_addr()
         .map_or_else(|error| error.to_string(), |address| address.to_string())
-}
-
-impl From<StartError> for Failure {
-    fn from(error: StartError) -> Self {
-        match error {
-            StartError::Config(error) => error.into(),
-            StartError::Identity(error) => error.into(),
-            StartError::NodeIdMismatch { .. } | StartError::GossipKey(_) => Self::usage(error.code(), &error),
-            error => Self::runtime(error.code(), &error).with_actions(error.actions()),
-        }
-    }
-}
-
-impl From<BindError> for Failure {
-    fn from(error: BindError) -> Self {
-        match &error {
-            BindError::NotLoopback(_) => Self::usage(error.code(), &error),
-            _ => Self::runtime(error.code(), &error),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -18,8 +18,9 @@ use rivven_cluster::{
     disk,
     identity::date_text,
     lifecycle::BackupRun,
-    offline::{self, BackupReport, MemberEntry, OfflineError, Refounding},
+    offline::{self, BackupReport, MemberEntry, Refounding, Signer},
 };
+use rivven_types::codes;
 use serde::Serialize;
 use tempfile::NamedTempFile;
 
@@ -106,22 +107,18 @@ pub(crate) fn run(command: SnapshotCommand, out: &mut Output) -> Result<(), Fail
 
 fn save(file: &Path, force: bool, source: &SourceArgs, out: &mut Output) -> Result<(), Failure> {
     let exists = |file: &Path| {
-        let message = format!(
-            "{} exists; choose another name, or replace it with --force",
-            file.display()
-        );
-        Failure::usage("file-exists", message)
+        let cause = format!("{} exists", file.display());
+        let remedy = "choose another name, or replace it with --force";
+        Failure::new(codes::FILE_EXISTS, cause).with_remedy(remedy)
     };
     if !force && file.exists() {
         return Err(exists(file));
     }
     if file.exists() && !file.is_file() {
         // Renaming a file over a device or a pipe would remove it.
-        let message = format!(
-            "{} is not a regular file; name a file to write the backup to, or - for standard output",
-            file.display()
-        );
-        return Err(Failure::usage("file-not-written", message));
+        let cause = format!("{} is not a regular file", file.display());
+        let remedy = "name a file to write the backup to, or - for standard output";
+        return Err(Failure::new(codes::WRONG_USAGE, cause).with_remedy(remedy));
     }
     source.check_volume(directory(file))?;
     let mut partial = partial_file(file)?;
@@ -138,10 +135,10 @@ fn save(file: &Path, force: bool, source: &SourceArgs, out: &mut Output) -> Resu
     })?;
     let synced = partial.as_file().sync_all();
     synced.map_err(|error| not_written(partial.path(), &error))?;
-    let report = offline::verify_backup(partial.path()).map_err(OfflineError::from)?;
+    let report = offline::verify_backup(partial.path(), Signer::Any)?;
     if format!("{:08x}", report.crc32c) != checksum {
-        let message = "the file is valid, but not the one that the node sent; save it again";
-        return Err(Failure::runtime("backup-damaged", message));
+        let cause = "the file is valid, but not the one that the node sent";
+        return Err(Failure::new(codes::BACKUP_DAMAGED, cause).with_remedy("save it again"));
     }
     if !force && file.exists() {
         return Err(exists(file));
@@ -330,19 +327,6 @@ pub(crate) fn describe_member(member: &MemberEntry) -> String {
         "node {} {votes}, at {}, data directory {disk}",
         member.node, member.addr
     )
-}
-
-impl From<OfflineError> for Failure {
-    fn from(error: OfflineError) -> Self {
-        match error {
-            OfflineError::Setup(error) => error.into(),
-            OfflineError::OtherCluster { .. }
-            | OfflineError::TlsInside { .. }
-            | OfflineError::NoAddress
-            | OfflineError::NoAuthority { .. } => Self::usage(error.code(), &error),
-            error => Self::runtime(error.code(), &error),
-        }
-    }
 }
 
 #[cfg(test)]

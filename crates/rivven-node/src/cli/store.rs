@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    io,
     ops::Range,
     path::{Path, PathBuf},
 };
@@ -10,14 +9,15 @@ use std::{
 use clap::{Args, Subcommand};
 use rivven_cluster::TopicId;
 use rivven_log::{
-    LogClient, LogError, SetAside,
+    LogClient, SetAside,
     offline::{self, ReplicaCheck},
 };
+use rivven_types::codes;
 use serde_json::json;
 
 use super::{
     data_dir::owner::become_owner,
-    failure::Failure,
+    failure::{Failure, store_failed},
     kv::connection::{ConnectArgs, connect},
     output::{Output, joined, table},
     runtime::block_on,
@@ -100,13 +100,13 @@ pub(super) fn run(command: StoreCommand, out: &mut Output) -> Result<(), Failure
     match command {
         StoreCommand::Check { dir } => {
             let _root_files = become_owner(&dir)?;
-            let replicas = offline::check(&dir).map_err(failed)?;
+            let replicas = offline::check(&dir).map_err(|error| store_failed(&error))?;
             show(&replicas, out);
             conclude(&replicas, out)
         }
         StoreCommand::Salvage { dir, replica } => {
             let _root_files = become_owner(&dir)?;
-            let (replica, former) = offline::salvage(&dir, replica).map_err(failed)?;
+            let (replica, former) = offline::salvage(&dir, replica).map_err(|error| store_failed(&error))?;
             let start = replica.offsets.start;
             let is_damaged = !replica.damaged.is_empty();
             show(&[replica], out);
@@ -142,7 +142,7 @@ fn trim(args: &TrimArgs, out: &mut Output) -> Result<(), Failure> {
     };
     let replicas = offline::trim(&args.dir, |topic| if args.plan { u64::MAX } else { limit(topic) });
     let mut topics = BTreeMap::<u64, TopicTrim>::new();
-    for replica in replicas.map_err(failed)? {
+    for replica in replicas.map_err(|error| store_failed(&error))? {
         let topic = topics.entry(replica.topic_id.0).or_default();
         topic.topic_id = replica.topic_id.0;
         topic.replicas += 1;
@@ -153,8 +153,8 @@ fn trim(args: &TrimArgs, out: &mut Output) -> Result<(), Failure> {
         };
     }
     if let Some(id) = args.topic_id.filter(|id| !topics.contains_key(id)) {
-        let message = format!("the store has no topic with the id {id}; --plan alone lists them");
-        return Err(Failure::usage("bad-parameter", message));
+        let cause = format!("the store has no topic with the id {id}");
+        return Err(Failure::new(codes::BAD_PARAMETER, cause).with_remedy("--plan alone lists them"));
     }
     if !out.json(&json!({ "topics": Vec::from_iter(topics.values()), "is_plan": args.plan })) {
         let mut rows = table(["TOPIC ID", "REPLICAS", "MIB", "KEPT MIB"]);
@@ -183,13 +183,13 @@ fn replay(
     out: &mut Output,
 ) -> Result<(), Failure> {
     if path.is_dir() && topic.is_none() {
-        let message = "the directory of a replica needs --topic";
-        return Err(Failure::usage("store-unusable", message));
+        let cause = "the directory of a replica names no topic";
+        return Err(Failure::new(codes::WRONG_USAGE, cause).with_remedy("name one with --topic"));
     }
     let file = (!path.is_dir())
         .then(|| SetAside::open(path))
         .transpose()
-        .map_err(failed)?;
+        .map_err(|error| store_failed(&error))?;
     let count = block_on(async {
         connection.announce();
         let client = connect(connection).await?;
@@ -200,7 +200,7 @@ fn replay(
             (None, _) => offline::replay(path, &log, topic.unwrap_or_default(), skips_holes).await,
         };
         client.shutdown().await;
-        count.map_err(failed)
+        count.map_err(|error| store_failed(&error))
     })?;
     let origin = file.map_or_else(|| "are intact".to_owned(), |file| format!("had {file}"));
     let text = format!(
@@ -255,19 +255,10 @@ fn conclude(replicas: &[ReplicaCheck], out: &mut Output) -> Result<(), Failure> 
         out.line("no replica is damaged");
         return Ok(());
     }
-    let message = format!(
-        "{count} of {} replicas are damaged; start the node, which mends them from the other replicas. Only for a last \
-         copy that cannot be opened, run `rivven-node store salvage`",
-        replicas.len()
-    );
-    Err(Failure::runtime("store-damaged", message))
-}
-
-fn failed(error: io::Error) -> Failure {
-    match error.get_ref().and_then(|cause| cause.downcast_ref::<LogError>()) {
-        Some(error) => Failure::runtime(error.code(), error),
-        None => Failure::runtime("store-unusable", error),
-    }
+    let cause = format!("{count} of {} replicas are damaged", replicas.len());
+    let remedy = "start the node, which mends them from the other replicas. Only for a last copy that cannot be \
+                  opened, run `rivven-node store salvage`";
+    Err(Failure::new(codes::STORE_DAMAGED, cause).with_remedy(remedy))
 }
 
 fn replica(text: &str) -> Result<(TopicId, u32), String> {

@@ -9,6 +9,7 @@ use std::{
 use clap::{Args, Subcommand};
 use rivven_admin::internal::{CreateTokenBody, CreatedTokenBody, Json, TokenBody, ops};
 use rivven_transport::identity::{AccessRole, Label, date_text};
+use rivven_types::codes;
 use serde::Serialize;
 
 use super::{
@@ -149,8 +150,8 @@ struct NewFile<'a> {
 impl<'a> NewFile<'a> {
     fn create(path: &'a Path) -> Result<Self, Failure> {
         if path.exists() {
-            let message = format!("{} exists; choose another name", path.display());
-            return Err(Failure::usage("file-exists", message));
+            let cause = format!("{} exists", path.display());
+            return Err(Failure::new(codes::FILE_EXISTS, cause).with_remedy("choose another name"));
         }
         let dir = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         let mut new = tempfile::Builder::new();

@@ -60,7 +60,7 @@ async fn a_debug_archive_has_every_node_or_its_cause_and_no_secret() {
 
     let before = (fs::read(dir.join(name)).unwrap(), entries(dir));
     fails(&mut ask(&format!("debug --out {name}")), 2, "file-exists");
-    fails(&mut ask("debug --out a.tar.gz"), 2, "file-not-written");
+    fails(&mut ask("debug --out a.tar.gz"), 2, "wrong-usage");
     let refused = ask("debug --out viewer.tar --admin-token eyes.token").output();
     assert_eq!(refused.unwrap().status.code(), Some(1));
     assert!(before == (fs::read(dir.join(name)).unwrap(), entries(dir)));

@@ -18,6 +18,7 @@ mod debug;
 mod dev;
 mod drain;
 mod drills;
+mod explain;
 mod exposure;
 mod finalize;
 mod founding;

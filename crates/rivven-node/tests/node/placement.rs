@@ -74,7 +74,7 @@ async fn an_operator_moves_throttles_and_cancels_and_the_status_offers_relief_fo
     shows(
         &shell,
         "rebalance move logs/0 --from 1 --to 2 --plan",
-        "KiB at up to 1000 B/s, in 17 min",
+        "KiB at up to 1000 B/s, in 16 min",
     )
     .await;
     let moved = json(&shell, "rebalance move logs/0 --from 1 --to 2").unwrap();

@@ -124,7 +124,7 @@ async fn copy_replica(first: &Cluster, replay: &str, command: impl Fn(&str) -> C
         .await
         .unwrap();
     block_in_place(|| {
-        fails(&mut command(replay), 2, "store-unusable");
+        fails(&mut command(replay), 2, "wrong-usage");
         fails(
             &mut command(&format!("{replay} --topic orders")),
             1,

@@ -18,7 +18,8 @@ use anyhow::ensure;
 use cluster_rig::Rig;
 use rivven_admin::{AdminOptions, AdminService, AdminToken, TOKEN_BYTES};
 use rivven_cluster::{
-    Cluster, ClusterConfig, HealthState, Profile, offline,
+    Cluster, ClusterConfig, HealthState, Profile,
+    offline::{self, RestoreMode, Signer},
     services::{
         BackupPart, Service, ServiceBudget, ServiceFinding, ServiceFuture, ServiceReport, ServiceSurvey,
     },
@@ -68,7 +69,7 @@ async fn save(node: &Cluster, file: &Path) -> BTreeMap<String, Option<u64>> {
         bytes.extend(chunk);
     }
     fs::write(file, bytes).unwrap();
-    offline::verify_backup(file).unwrap().services
+    offline::verify_backup(file, Signer::Any).unwrap().services
 }
 
 /// Service that notices members on which it does not run.
@@ -140,7 +141,7 @@ async fn a_service_has_rows_findings_a_part_of_the_backup_a_hand_over_and_an_end
     let text = ask(&nodes[1], dir, &["snapshot", "save", file.to_str().unwrap()]).await;
     assert!(text.contains("service   outbox, 5 bytes"), "{text}");
     let target = Rig::new(1);
-    offline::restore_from_any_signer(target.config(1), &file)
+    offline::restore(target.config(1), &file, RestoreMode::NewCluster(Signer::Any))
         .await
         .unwrap();
     let restored = target.data_dir(1).join("services/outbox/restored/mails");

@@ -76,15 +76,15 @@ async fn operators_query_and_change_a_state_within_their_grants_and_check_its_fi
         (&taken["index"], &taken["answer"]),
         (&json!(2), &json!({"Job": {"body": "mail", "tries": 1}}))
     );
+    let not_json = fails(&mut admin("state propose jobs Take"), 2, "bad-json");
     let mistakes = [
-        ("state propose jobs Take", "bad-json"),
         (r#"state propose jobs "Tak""#, "state-encoding"),
         (r#"state propose jobs "Take" --key a"#, "command-key-reused"),
         ("state query closed", "state-serves-no-json"),
         ("state query other", "state-unknown"),
     ];
     let errors = mistakes.map(|(words, code)| fails(&mut admin(words), 1, code));
-    snapshot("state-mistakes", &errors.concat());
+    snapshot("state-mistakes", &(not_json + &errors.concat()));
 
     prints(&mut admin(
         "token create reader --role client --read rivven/states/jobs/ --out reader.token",

@@ -8,6 +8,7 @@ use std::{
 
 use hyper::http::uri::PathAndQuery;
 use rivven_cluster::PeerAddr;
+use rivven_types::codes;
 
 use crate::{cli::failure::Failure, client::Mount};
 
@@ -94,11 +95,9 @@ impl AdminAddress {
             Ok(None) => "it has no address".to_owned(),
             Err(error) => error.to_string(),
         };
-        let message = format!(
-            "cannot resolve {}: {cause}; name the IP address of the node",
-            self.host.host()
-        );
-        Err(Failure::usage("bad-server", message))
+        let cause = format!("cannot resolve {}: {cause}", self.host.host());
+        let remedy = "name the IP address of the node";
+        Err(Failure::new(codes::BAD_SERVER, cause).with_remedy(remedy))
     }
 }
 

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use rivven_cluster::{
     identity::Authorities,
-    offline::{self, BackupReport, OfflineError},
+    offline::{self, BackupReport, OfflineError, Signer},
     transport::Provider,
 };
+use rivven_types::codes;
 
 use crate::cli::failure::Failure;
 
@@ -27,16 +28,17 @@ impl OriginArgs {
             .as_ref()
             .map(|ca| Authorities::read(ca, &Provider::default()));
         read.transpose().map_err(|error| {
-            let message = format!("cannot read --ca: {error}");
-            Failure::usage("backup-authority-unusable", message)
+            Failure::new(codes::BACKUP_AUTHORITY_UNUSABLE, "cannot read --ca: ").because(&error)
         })
     }
 
     /// Verifies a backup of keys.
     pub(crate) fn verify(&self, file: &Path) -> Result<BackupReport, OfflineError> {
-        match &self.ca {
-            Some(ca) => offline::verify_backup_from(file, ca),
-            None => Ok(offline::verify_backup(file)?),
-        }
+        offline::verify_backup(file, self.signer())
+    }
+
+    /// Signer that a backup of keys must have.
+    pub(crate) fn signer(&self) -> Signer<'_> {
+        self.ca.as_deref().map_or(Signer::Any, Signer::Authority)
     }
 }

@@ -12,6 +12,7 @@ use std::{
 use clap::Args;
 use rivven_cluster::{ClientConfig, PeerAddr};
 use rivven_transport::{Carrier, TlsClient, identity::SanTemplate};
+use rivven_types::codes;
 
 use crate::{
     cli::{
@@ -162,22 +163,21 @@ impl Environment {
         let servers = servers.split(',').filter(|address| !address.is_empty());
         let servers = servers.map(|address| {
             address.trim().parse().map_err(|error| {
-                let message = format!(
-                    "`{address}` in {SERVER_VARIABLE} is not an address: {error}; write host:port, separated by commas"
-                );
-                Failure::usage("bad-server", message)
+                let cause = format!("`{address}` in {SERVER_VARIABLE} is not an address: {error}");
+                let remedy = "write host:port, separated by commas";
+                Failure::new(codes::BAD_SERVER, cause).with_remedy(remedy)
             })
         });
         let carrier = set(CARRIER_VARIABLE).map(|name| name.trim().parse()).transpose();
-        let carrier =
-            carrier.map_err(|error| Failure::usage("bad-server", format!("{CARRIER_VARIABLE}: {error}")))?;
+        let carrier = carrier
+            .map_err(|error| Failure::new(codes::BAD_SERVER, format!("{CARRIER_VARIABLE}: {error}")))?;
         let tls_dir = set(TLS_DIR_VARIABLE).map(PathBuf::from);
         if let Some(Err(help)) = tls_dir
             .as_deref()
             .map(rivven_cluster::configuration::check_expanded)
         {
-            return Err(Failure::usage(
-                "no-certificate",
+            return Err(Failure::new(
+                codes::NO_CERTIFICATE,
                 format!("{TLS_DIR_VARIABLE}: {help}"),
             ));
         }
@@ -202,9 +202,10 @@ impl ServerArgs {
             return Ok(None);
         };
         let Some(tls_dir) = stated.tls_dir else {
-            let message = "a server is named, but no certificate; name the directory that `rivven-node cert issue \
-                           --operator NAME` wrote with --tls-dir";
-            return Err(Failure::usage("no-certificate", message));
+            let cause = "a server is named, but no certificate";
+            let remedy =
+                "name the directory that `rivven-node cert issue --operator NAME` wrote with --tls-dir";
+            return Err(Failure::new(codes::NO_CERTIFICATE, cause).with_remedy(remedy));
         };
         let mut servers = stated.servers;
         if servers.is_empty() {
@@ -237,12 +238,13 @@ impl ServerArgs {
         let data_dir = token_file.as_deref().and_then(Path::parent);
         self.tls_dir = data_dir.map(dev_dir).filter(|dir| dir.is_dir());
         self.config()?.ok_or_else(|| {
-            let message = format!(
+            let cause = format!(
                 "no certificate is named, and no node that this user has started with --dev is ready at \
-                 {LOCAL_ADMIN}; name the directory that `rivven-node cert issue --client NAME` wrote with --tls-dir, \
-                 or save it with `rivven-node context set`"
+                 {LOCAL_ADMIN}"
             );
-            Failure::usage("no-certificate", message)
+            let remedy = "name the directory that `rivven-node cert issue --client NAME` wrote with --tls-dir, or \
+                          save it with `rivven-node context set`";
+            Failure::new(codes::NO_CERTIFICATE, cause).with_remedy(remedy)
         })
     }
 

@@ -6,7 +6,7 @@
 use rivven_cluster::{
     identity::date_text,
     lifecycle::SavedBackup,
-    offline::{self, BackupReport},
+    offline::{self, BackupReport, Signer},
 };
 
 use super::directory::Series;
@@ -57,7 +57,7 @@ fn last_intact(backups: Vec<&SavedBackup>, until_ms: Option<u64>) -> Option<Cand
         .rev()
         .filter(|saved| is_in_time(saved.taken_s));
     newest_first.find_map(|saved| {
-        let report = offline::verify_backup(&saved.file)
+        let report = offline::verify_backup(&saved.file, Signer::Any)
             .inspect_err(|error| remark(&format!("warning: a backup is passed over, because {error}")))
             .ok()?;
         // The name has the time of the writer, whose clock may be behind that of the node.

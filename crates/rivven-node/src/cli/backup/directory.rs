@@ -10,8 +10,9 @@ use rivven_cluster::{
     identity::Authorities,
     lifecycle::{BackupSeries, SavedBackup},
 };
+use rivven_types::codes;
 
-use crate::cli::{failure::Failure, streams::records::common::verify_dir};
+use crate::cli::failure::Failure;
 
 pub(crate) struct Directory {
     pub(super) path: PathBuf,
@@ -55,11 +56,10 @@ impl Directory {
         });
         series.retain(|series| !series.keys.is_empty() || series.has_records());
         if series.is_empty() {
-            let message = format!(
-                "{} has no backup; name the directory of `backup save` or of `backup.dir`, and check that its volume is mounted",
-                path.display()
-            );
-            return Err(Failure::runtime("backup-not-found", message));
+            let cause = format!("{} has no backup", path.display());
+            let remedy = "name the directory of `backup save` or of `backup.dir`, and check that its volume is \
+                          mounted";
+            return Err(Failure::new(codes::BACKUP_NOT_FOUND, cause).with_remedy(remedy));
         }
         let mut directory = Self {
             path: path.to_owned(),
@@ -78,7 +78,7 @@ impl Directory {
     ) -> Result<Vec<ArchiveError>, ArchiveError> {
         let mut damage = Vec::new();
         for series in self.series.iter().filter(|series| series.has_records()) {
-            damage.extend(verify_dir(&series.records_dir, authorities, progress)?);
+            damage.extend(rivven_backup::verify(&series.records_dir, authorities, progress)?);
         }
         Ok(damage)
     }
@@ -101,10 +101,9 @@ impl Directory {
         self.series
             .retain(|series| series.cluster.as_ref().is_some_and(|id| id.starts_with(prefix)));
         if self.series.is_empty() {
-            let message = format!(
-                "the directory has no backup of cluster {prefix}; `rivven-node backup list` shows its clusters"
-            );
-            return Err(Failure::runtime("backup-not-found", message));
+            let cause = format!("the directory has no backup of cluster {prefix}");
+            let remedy = "`rivven-node backup list` shows its clusters";
+            return Err(Failure::new(codes::BACKUP_NOT_FOUND, cause).with_remedy(remedy));
         }
         Ok(())
     }

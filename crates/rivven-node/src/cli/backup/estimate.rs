@@ -5,11 +5,12 @@ use std::{num::NonZeroUsize, path::Path, time::Duration};
 use rivven_admin::internal::ops;
 use rivven_cluster::{lifecycle::BackupRun, monitoring::unix_ms};
 use rivven_log::{LogClient, LogError, PartitionLog};
+use rivven_types::internal::size;
 use serde_json::json;
 
 use crate::cli::{
     failure::Failure,
-    output::{Output, sizes::size, table},
+    output::{Output, table},
     streams::records::{common::Session, save::JobArgs},
 };
 

@@ -9,8 +9,9 @@ use rivven_admin::internal::RefoundingBody;
 use rivven_backup::Listed;
 use rivven_cluster::{
     lifecycle::SavedBackup,
-    offline::{self, BackupReport},
+    offline::{self, BackupReport, Signer},
 };
+use rivven_types::codes;
 
 use super::directory::Directory;
 use crate::cli::failure::Failure;
@@ -35,7 +36,7 @@ impl Directory {
             (other.taken_s, !other.is_other_history) > (saved.taken_s, !saved.is_other_history)
         };
         let is_foreign = |other: &&SavedBackup| {
-            offline::verify_backup(&other.file)
+            offline::verify_backup(&other.file, Signer::Any)
                 .is_ok_and(|other| !other.descends_from(report) && !report.descends_from(&other))
         };
         let all = self.series.iter().flat_map(|series| &series.keys);
@@ -82,7 +83,7 @@ impl Directory {
         let mut found = Vec::new();
         for saved in self.series.iter().flat_map(|series| &series.keys) {
             if saved.last_index == restore.last_index
-                && let Ok(report) = offline::verify_backup(&saved.file)
+                && let Ok(report) = offline::verify_backup(&saved.file, Signer::Any)
                 && report.last.term == restore.last_term
             {
                 found.push(self.records_for(saved, &report));
@@ -93,9 +94,10 @@ impl Directory {
             [] | [Fitting::Newest] => Ok(None),
             [Fitting::Backup { dir, number }] => Ok(Some((dir.clone(), *number))),
             _ => {
-                let message = "the directory has backups of several histories, and does not show which records belong to the \
-                               restored keys; choose them with --backup N, from `rivven-node backup list`";
-                Err(Failure::runtime("backup-not-found", message))
+                let cause = "the directory has backups of several histories, and does not show which records belong \
+                              to the restored keys";
+                let remedy = "choose them with --backup N, from `rivven-node backup list`";
+                Err(Failure::new(codes::BACKUP_NOT_FOUND, cause).with_remedy(remedy))
             }
         }
     }

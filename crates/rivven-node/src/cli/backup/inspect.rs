@@ -7,8 +7,9 @@ use rivven_cluster::{
     identity::date_text,
     lifecycle::{BackupRun, SavedBackup},
     monitoring::unix_ms,
-    offline,
+    offline::{self, Signer},
 };
+use rivven_types::{codes, internal::size};
 use serde::Serialize;
 use serde_json::json;
 
@@ -16,7 +17,7 @@ use super::directory::{Directory, Series};
 use crate::cli::{
     args::origin::OriginArgs,
     failure::Failure,
-    output::{Output, counted, joined, or_dash, printable, sizes::size, table},
+    output::{Output, counted, joined, or_dash, printable, table},
     status::text::ago,
     streams::records::common::{remark, with_progress},
 };
@@ -112,7 +113,7 @@ fn listed(series: &Series) -> Listed<'_> {
     let mut parts = BTreeMap::new();
     // A complete backup has all parts that existed at its time, so only the newest one has to be read.
     for (index, saved) in series.keys.iter().enumerate().rev() {
-        let report = offline::verify_backup(&saved.file);
+        let report = offline::verify_backup(&saved.file, Signer::Any);
         let Ok(report) = report.inspect_err(|error| remark(&format!("warning: {error}"))) else {
             continue;
         };
@@ -164,11 +165,9 @@ pub(super) fn verify(
     failures.extend(damage?.into_iter().map(Failure::from));
     // Only `records save` writes records without keys.
     if keys.is_empty() && directory.series.iter().any(|series| series.cluster.is_some()) {
-        let message = format!(
-            "{} has records, but no backup of keys; use another copy of it, or save again",
-            dir.display()
-        );
-        failures.push(Failure::runtime("backup-incomplete", message));
+        let cause = format!("{} has records, but no backup of keys", dir.display());
+        let remedy = "use another copy of it, or save again";
+        failures.push(Failure::new(codes::BACKUP_INCOMPLETE, cause).with_remedy(remedy));
     }
     if let Some(last) = failures.pop() {
         failures.iter().for_each(|failure| remark(&failure.message()));

@@ -7,6 +7,7 @@ use rivven_cluster::{
     lifecycle::SavedBackup,
     offline::{self, BackupContent},
 };
+use rivven_types::codes;
 
 use super::{choice, directory::Directory};
 use crate::cli::{
@@ -58,11 +59,9 @@ impl Directory {
         } else {
             ""
         };
-        let message = format!(
-            "{} has no intact backup of keys{time}; `rivven-node backup list` shows what it has",
-            self.path.display()
-        );
-        Err(Failure::runtime("backup-not-found", message))
+        let cause = format!("{} has no intact backup of keys{time}", self.path.display());
+        let remedy = "`rivven-node backup list` shows what it has";
+        Err(Failure::new(codes::BACKUP_NOT_FOUND, cause).with_remedy(remedy))
     }
 
     /// Backup in `file`, which need not be one of this directory.
@@ -72,11 +71,9 @@ impl Directory {
             .into_iter()
             .find(|saved| saved.file.file_name() == file.file_name());
         let saved = saved.ok_or_else(|| {
-            let message = format!(
-                "the directory has no backup {}; name one of `rivven-node backup list`, or use `snapshot restore`",
-                file.display()
-            );
-            Failure::runtime("backup-not-found", message)
+            let cause = format!("the directory has no backup {}", file.display());
+            let remedy = "name one of `rivven-node backup list`, or use `snapshot restore`";
+            Failure::new(codes::BACKUP_NOT_FOUND, cause).with_remedy(remedy)
         })?;
         let content = offline::read_backup(&saved.file)?;
         Ok(self.with_earlier(saved, content))
@@ -115,11 +112,11 @@ impl Directory {
 }
 
 pub(super) fn several_clusters(clusters: BTreeSet<String>) -> Failure {
-    let message = format!(
-        "the directory has backups of the clusters {}; choose one with --cluster ID",
+    let cause = format!(
+        "the directory has backups of the clusters {}",
         joined(clusters, ", ")
     );
-    Failure::usage("bad-parameter", message)
+    Failure::new(codes::BAD_PARAMETER, cause).with_remedy("choose one with --cluster ID")
 }
 
 /// Keys below `prefix` that a user can miss: none with a lease, and none of the cluster's own unless `prefix` asks for them.

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use clap::Args;
 use rivven_backup::Selection;
-use rivven_cluster::offline::{self, OfflineError};
-use rivven_types::internal::ShellCommand;
+use rivven_cluster::offline::{self, OfflineError, Signer};
+use rivven_types::{codes, internal::ShellCommand};
 
 use crate::cli::{
     args::origin::OriginArgs, failure::Failure, kv::connection::ConnectArgs, run::dev, runtime::block_on,
@@ -51,10 +51,10 @@ impl ProofArgs {
         if keeps_certificates || self.origin.ca.is_some() {
             return Ok(self.origin.clone());
         }
-        let message = "the certificates of a new cluster cannot prove who wrote the backup; give --ca with the ca.pem of the \
-                       cluster that it is from, or --keep-certificates to restore in its place. If that ca.pem is lost, \
-                       --any-signer restores it without proof";
-        Err(Failure::usage("backup-authority-unusable", message))
+        let cause = "the certificates of a new cluster cannot prove who wrote the backup";
+        let remedy = "give --ca with the ca.pem of the cluster that it is from, or --keep-certificates to restore in \
+                      its place. If that ca.pem is lost, --any-signer restores it without proof";
+        Err(Failure::new(codes::BACKUP_AUTHORITY_UNUSABLE, cause).with_remedy(remedy))
     }
 
     /// Adds these options to `command`.
@@ -73,7 +73,10 @@ impl ProofArgs {
 
     /// Whether the backup of keys in `file` needs no authority.
     fn is_waived(&self, file: &Path) -> Result<bool, OfflineError> {
-        Ok(self.any_signer || self.unsigned && offline::verify_backup(file)?.signature.is_none())
+        Ok(
+            self.any_signer
+                || self.unsigned && offline::verify_backup(file, Signer::Any)?.signature.is_none(),
+        )
     }
 
     /// Authority of `--ca`, or else that of the certificate with which `connection` is made.

@@ -9,7 +9,7 @@ use std::{
 use clap::Args;
 use rivven_admin::internal::ops;
 use rivven_cluster::{advice::shell_quoted, identity::date_text};
-use rivven_types::internal::ShellCommand;
+use rivven_types::{codes, internal::ShellCommand};
 
 use super::{
     directory::{Directory, Series, Versions},
@@ -147,13 +147,13 @@ fn restore_keys(
         .iter()
         .find(|lack| args.keys.is_none() && (is_empty || lack.is_unsaved))
     {
-        let message = format!(
-            "the newest backup lacks {}; restore the earlier one with --keys {}, or this one all the same with --keys {}",
-            lack.what,
+        let cause = format!("the newest backup lacks {}", lack.what);
+        let remedy = format!(
+            "restore the earlier one with --keys {}, or this one all the same with --keys {}",
             shell_quoted(&lack.backup.file.to_string_lossy()),
             shell_quoted(&file.to_string_lossy())
         );
-        return Err(Failure::runtime("backup-incomplete", message));
+        return Err(Failure::new(codes::BACKUP_INCOMPLETE, cause).with_remedy(remedy));
     }
     if is_empty {
         out.line("warning: this backup brings back no key, topic or state");
@@ -277,8 +277,9 @@ async fn choose_records(
             .map(|series| (series.topics(), series.records_dir)),
     );
     let (chosen, dir) = take_best(&mut candidates, &wanted).ok_or_else(|| {
-        let message = "the directory has no backup of records, so its restore has only one step: with --config FILE, into a stopped node";
-        Failure::runtime("backup-not-found", message)
+        let cause = "the directory has no backup of records, so its restore has only one step: with --config FILE, \
+                      into a stopped node";
+        Failure::new(codes::BACKUP_NOT_FOUND, cause)
     })?;
     for (topics, other_dir) in &candidates {
         warn_of_further_records(topics, other_dir, &chosen, named);
@@ -370,11 +371,9 @@ fn keep_series_with(series: &mut Vec<Series>, number: u64) -> Result<(), Failure
             let dirs = series
                 .iter()
                 .map(|series| shell_quoted(&series.records_dir.to_string_lossy()));
-            let message = format!(
-                "several schedules or jobs have a backup {number}; name the directory of one: {}",
-                joined(dirs, " or ")
-            );
-            return Err(Failure::usage("bad-parameter", message));
+            let cause = format!("several schedules or jobs have a backup {number}");
+            let remedy = format!("name the directory of one: {}", joined(dirs, " or "));
+            return Err(Failure::new(codes::BAD_PARAMETER, cause).with_remedy(remedy));
         }
     }
     Ok(())

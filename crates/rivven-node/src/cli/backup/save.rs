@@ -14,6 +14,7 @@ use rivven_cluster::{
     lifecycle::{BackupKind, BackupNote, BackupOutlook, BackupRun, BackupSeries, BackupVolume, SavedBackup},
     monitoring::{NodeHealth, unix_ms},
 };
+use rivven_types::{codes, internal::size};
 use serde_json::json;
 
 use super::estimate;
@@ -22,7 +23,7 @@ use crate::{
         args::ChangeArgs,
         failure::Failure,
         kv::connection::ConnectArgs,
-        output::{Output, counted, sizes::size},
+        output::{Output, counted},
         snapshot::source::SNAPSHOT_TIME,
         streams::records::{
             common::{Session, TopicRow, is_standard, remark, show_topics, with_progress},
@@ -62,9 +63,9 @@ struct Results {
 
 pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
     if is_standard(&args.dir) {
-        let message =
-            "this backup is a directory; `snapshot save -` and `records save -` write to standard output";
-        return Err(Failure::usage("bad-parameter", message));
+        let cause = "this backup is a directory";
+        let remedy = "`snapshot save -` and `records save -` write to standard output";
+        return Err(Failure::new(codes::BAD_PARAMETER, cause).with_remedy(remedy));
     }
     if args.plan {
         return Session::run(&args.connection, async |session| {
@@ -88,12 +89,9 @@ pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
                 size(saved.bytes),
                 saved.file.display()
             ));
-            let incomplete =
-                |cause| format!("{cause}; `rivven-node status` names the cause. All other data is saved");
-            failures.extend(
-                run.failure
-                    .map(|cause| Failure::runtime("backup-incomplete", incomplete(cause))),
-            );
+            let remedy = "`rivven-node status` names the cause. All other data is saved";
+            let incomplete = |cause| Failure::new(codes::BACKUP_INCOMPLETE, cause).with_remedy(remedy);
+            failures.extend(run.failure.map(incomplete));
         }
         Err(failure) => failures.push(failure.after("the keys are not saved: ")),
     }
@@ -131,7 +129,7 @@ async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Re
     let health = session.admin.send(ops::Health).await?;
     let cluster = health.cluster_id.parse();
     let cluster =
-        cluster.map_err(|_| Failure::runtime("answer-not-understood", "the node has sent no cluster id"))?;
+        cluster.map_err(|_| Failure::new(codes::ANSWER_NOT_UNDERSTOOD, "the node has sent no cluster id"))?;
     let series = BackupSeries::new(&args.dir, cluster, None);
     let kv = session.client.kv();
     let note = |kind| BackupNote::new(kind, None, &args.dir, args.job.every);
@@ -179,8 +177,11 @@ async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Re
         };
         saved_records = Some(Box::pin(save).await);
     } else if are_holders_silent(&health.nodes) && !session.topics().await?.is_empty() {
-        let message = "no node that holds a partition answers, so the backup may lack records; start these nodes, and save again";
-        saved_records = Some(Err(Failure::runtime("backup-incomplete", message)));
+        let cause = "no node that holds a partition answers, so the backup may lack records";
+        let remedy = "start these nodes, and save again";
+        saved_records = Some(Err(
+            Failure::new(codes::BACKUP_INCOMPLETE, cause).with_remedy(remedy)
+        ));
     }
     let mut notes = session
         .admin
@@ -248,7 +249,7 @@ async fn open_keys(connection: &ConnectArgs) -> Result<SnapshotStream, Failure> 
         ..Default::default()
     };
     Ok(match client.snapshot(available).await {
-        Err(error) if error.code() == "states-not-backed-up" => client.snapshot(without_states).await?,
+        Err(error) if error.code() == codes::STATES_NOT_BACKED_UP => client.snapshot(without_states).await?,
         opened => opened?,
     })
 }

@@ -10,7 +10,7 @@ use clap::Args;
 use rivven_admin::internal::{Json, MakeJoinTokenBody, ops};
 use rivven_cluster::{
     NodeId,
-    join::{JoinError, JoinToken, MAX_TOKEN_TEXT, ParseTokenError, join},
+    join::{JoinToken, MAX_TOKEN_TEXT, ParseTokenError, join},
 };
 
 use crate::cli::{
@@ -82,19 +82,4 @@ pub(crate) fn run(text: &str, dir: &Path, out: &mut Output) -> Result<(), Failur
          votes once a place is free; `rivven-node member list` shows it",
     );
     Ok(())
-}
-
-impl From<ParseTokenError> for Failure {
-    fn from(error: ParseTokenError) -> Self {
-        Self::usage(error.code(), error)
-    }
-}
-
-impl From<JoinError> for Failure {
-    fn from(error: JoinError) -> Self {
-        match error {
-            JoinError::Identity(error) => error.into(),
-            error => Self::runtime(error.code(), &error),
-        }
-    }
 }

@@ -11,6 +11,7 @@ use rivven_transport::{
         CERT_FILE, IdentityWatch, NodeIdentity, RELOAD_INTERVAL, SanTemplate, Validity, create_own, date_text,
     },
 };
+use rivven_types::codes;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -158,11 +159,9 @@ impl NodeCertificate {
         // `install` only logs a failed write, because a running node can use the certificate from memory.
         let validity = self.load()?.validity();
         if self.is_due(validity) {
-            let message = format!(
-                "cannot write {}; check the directory and the free space",
-                self.tls_dir.join(CERT_FILE).display()
-            );
-            return Err(Failure::runtime("file-not-written", message));
+            let cause = format!("cannot write {}", self.tls_dir.join(CERT_FILE).display());
+            let remedy = "check the directory and the free space";
+            return Err(Failure::new(codes::FILE_NOT_WRITTEN, cause).with_remedy(remedy));
         }
         Ok(Checked {
             is_new: true,

@@ -8,13 +8,17 @@ use rivven_admin::internal::{
     CertificateBody, CertificatesBody, IssuedTokenBody, JoinTokensBody, Json, RevokeBody, RevokedBody, ops,
 };
 use rivven_transport::identity::{CertificateRecord, Holder, date_text};
+use rivven_types::codes;
 use serde::Serialize;
 
 use super::holder::HolderArgs;
-use crate::cli::{
-    args::{AskArgs, ChangeArgs},
-    failure::Failure,
-    output::{Output, joined, printable, table},
+use crate::{
+    cli::{
+        args::{AskArgs, ChangeArgs},
+        failure::Failure,
+        output::{Output, joined, printable, table},
+    },
+    client::ClientError,
 };
 
 /// Greatest number of typing errors in a name that is suggested.
@@ -39,9 +43,6 @@ pub(crate) struct RevokeArgs {
     #[command(flatten)]
     ask: ChangeArgs,
 }
-
-/// Codes that the holder of a revoked certificate gets over QUIC and over HTTPS.
-const REFUSED_CERTIFICATE: [&str; 2] = ["certificate-revoked", "certificate-refused"];
 
 pub(crate) fn revoke(args: RevokeArgs, out: &mut Output) -> Result<(), Failure> {
     if let Some(id) = &args.join_token {
@@ -72,7 +73,7 @@ pub(crate) fn revoke(args: RevokeArgs, out: &mut Output) -> Result<(), Failure> 
                     probed => probed,
                 };
                 match probed {
-                    Err(refused) if REFUSED_CERTIFICATE.contains(&refused.code()) => Ok(None),
+                    Err(refused) if is_certificate_refused(&refused) => Ok(None),
                     _ => Err(error),
                 }
             }
@@ -110,6 +111,11 @@ pub(crate) fn revoke(args: RevokeArgs, out: &mut Output) -> Result<(), Failure> 
     Ok(())
 }
 
+/// Whether this is the error that the holder of a revoked certificate gets over QUIC or over HTTPS.
+fn is_certificate_refused(error: &ClientError) -> bool {
+    error.code() == codes::CERTIFICATE_REVOKED || error.code() == codes::CERTIFICATE_REFUSED
+}
+
 /// Whether the request revokes the certificate `own`.
 fn revokes(body: &RevokeBody, own: &CertificateRecord) -> bool {
     let serial = body.serial.as_ref().map(|serial| serial.replace(':', ""));
@@ -130,12 +136,12 @@ fn unseen(what: &str, done: &RevokedBody, list: &CertificatesBody) -> Failure {
         true => "`rivven-node cert list` shows those that exist.".to_owned(),
         false => format!("did you mean {}?", joined(similar, " or ")),
     };
-    let message = format!(
-        "no member has seen a certificate of {what}, so no connection was closed; {known} Revocation {id} refuses {what} \
-         should it appear; to take this back: rivven-node cert unrevoke {id}",
+    let cause = format!("no member has seen a certificate of {what}, so no connection was closed");
+    let remedy = format!(
+        "{known} Revocation {id} refuses {what} should it appear; to take this back: rivven-node cert unrevoke {id}",
         id = done.id
     );
-    Failure::runtime("certificate-not-seen", message)
+    Failure::new(codes::CERTIFICATE_NOT_SEEN, cause).with_remedy(remedy)
 }
 
 /// Known holders or serial numbers that resemble `what`, the most similar first.
@@ -187,7 +193,7 @@ pub(crate) fn unrevoke(id: Option<u64>, ask: &ChangeArgs, out: &mut Output) -> R
         let ended: Vec<u64> = all.iter().filter(|of| of.has_ended).map(|of| of.id).collect();
         for id in &ended {
             match client.send(ops::Unrevoke { id: *id }).await {
-                Err(error) if error.code() != "unknown-revocation" => return Err(error),
+                Err(error) if error.code() != codes::UNKNOWN_REVOCATION => return Err(error),
                 _ => {}
             }
         }

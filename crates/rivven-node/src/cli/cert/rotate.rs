@@ -14,6 +14,7 @@ use clap::Args;
 use rivven_admin::internal::{Json, MemberAuthoritiesBody, ops};
 use rivven_cluster::access::TrustChange;
 use rivven_transport::identity::{IdentityError, Rotation, RotationStage};
+use rivven_types::codes;
 
 use self::{
     plan::show,
@@ -286,16 +287,14 @@ fn refuse(rotation: &Rotation, waiting: &[Waiting], force: bool, out: &mut Outpu
         return Ok(());
     }
     show(rotation, waiting, out);
-    let message = format!(
-        "the next step would cut off {holders}; do what the list says, or revoke the certificates of clients that are gone, \
-         then run this command again; --force goes on at once"
-    );
-    Err(Failure::runtime("authority-in-use", message))
+    let cause = format!("the next step would cut off {holders}");
+    let remedy = "do what the list says, or revoke the certificates of clients that are gone, then run this command \
+                  again; --force goes on at once";
+    Err(Failure::new(codes::AUTHORITY_IN_USE, cause).with_remedy(remedy))
 }
 
 fn incomplete(holders: &str) -> Failure {
-    let message = format!(
-        "this step is not complete for {holders}; do what the list says, then run this command again"
-    );
-    Failure::runtime("authority-incomplete", message)
+    let cause = format!("this step is not complete for {holders}");
+    let remedy = "do what the list says, then run this command again";
+    Failure::new(codes::AUTHORITY_INCOMPLETE, cause).with_remedy(remedy)
 }

@@ -7,6 +7,7 @@ use std::{
 
 use clap::Args;
 use rivven_cluster::{disk, offline};
+use rivven_types::codes;
 use tokio::time::{sleep, timeout};
 
 use crate::cli::{args::duration, failure::Failure, output::Output, runtime::block_on};
@@ -47,8 +48,9 @@ pub(crate) fn run(FoundArgs { data_dir, wait }: &FoundArgs, out: &mut Output) ->
         ));
     }
     if !appears(&identity, *wait)? {
-        let message = format!("no node has started in {dir}; start the node, or name its data directory");
-        return Err(Failure::runtime("not-founded", message));
+        let cause = format!("no node has started in {dir}");
+        let remedy = "start the node, or name its data directory";
+        return Err(Failure::new(codes::NOT_FOUNDED, cause).with_remedy(remedy));
     }
     let founding = data_dir.join(FOUNDING_FILE);
     let was_member = disk::exists(&founding)?;
@@ -57,11 +59,10 @@ pub(crate) fn run(FoundArgs { data_dir, wait }: &FoundArgs, out: &mut Output) ->
         out.line(format_args!("waiting up to {wait:?} for the founders to agree"));
     }
     if !appears(&founding, *wait)? {
-        let message = format!(
-            "the node in {dir} has no cluster yet; it founds one as soon as all founders run, and `rivven-node status` \
-             shows what it waits for"
-        );
-        return Err(Failure::runtime("not-founded", message));
+        let cause = format!("the node in {dir} has no cluster yet");
+        let remedy =
+            "it founds one as soon as all founders run, and `rivven-node status` shows what it waits for";
+        return Err(Failure::new(codes::NOT_FOUNDED, cause).with_remedy(remedy));
     }
     out.fields(serde_json::json!({ "was_member": was_member }));
     out.line(match was_member {

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use rivven_admin::internal::{StatusBody, ops};
+use rivven_cluster::monitoring::ProblemKind;
+use rivven_types::codes;
 use tokio::time::{Instant, sleep};
 
 use crate::cli::{
@@ -71,11 +73,11 @@ fn not_in_use(epoch: u64, waited: Duration, status: &StatusBody) -> Failure {
     let problem = status
         .problems
         .iter()
-        .find(|problem| problem.code == "gossip-keys-unacknowledged");
+        .find(|problem| problem.code == ProblemKind::GossipKeysUnacknowledged.code());
     let remedy = problem.map_or(
         "it is still being distributed: look at `rivven-node status` later, and do not request another one",
         |problem| &problem.message,
     );
-    let message = format!("key {epoch} is not in use after {waited:?}; {remedy}");
-    Failure::runtime("gossip-key-not-in-use", message)
+    let cause = format!("key {epoch} is not in use after {waited:?}");
+    Failure::new(codes::GOSSIP_KEY_NOT_IN_USE, cause).with_remedy(remedy)
 }

@@ -10,6 +10,7 @@ use rivven_admin::internal::{
 };
 use rivven_cluster::NodeId;
 use rivven_transport::identity::date_text;
+use rivven_types::codes;
 
 use crate::{
     cli::{
@@ -207,20 +208,17 @@ fn plan_or_change(
 
 /// Failure of a change. A node that is no member answers with the remedy for that, which may be this very command.
 fn change_failed(error: ClientError) -> Failure {
-    match &error {
-        ClientError::Refused { body, .. } if body.code == "not-ready" => {
-            let remedy = "run this command on another member, or name one with --server";
-            Failure::runtime("not-ready", format!("{}; {remedy}", body.message))
-        }
-        _ => error.into(),
+    let failure = Failure::from(error);
+    if failure.code() == codes::NOT_READY {
+        return failure.with_remedy("run this command on another member, or name one with --server");
     }
+    failure
 }
 
 fn not_revoked(node: NodeId) -> Failure {
-    let message = format!(
-        "node {node} is not removed yet, so its certificates are still valid; repeat this command, which then revokes them"
-    );
-    Failure::runtime("member-not-removed", message)
+    let cause = format!("node {node} is not removed yet, so its certificates are still valid");
+    let remedy = "repeat this command, which then revokes them";
+    Failure::new(codes::MEMBER_NOT_REMOVED, cause).with_remedy(remedy)
 }
 
 fn show_members(ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {

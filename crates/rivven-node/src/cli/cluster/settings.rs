@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use clap::Subcommand;
 use rivven_admin::internal::{ConfigureBody, Json, SettingBody, SettingsBody, ops};
 use rivven_cluster::topics::SettingKey;
+use rivven_types::codes;
 
 use crate::cli::{
     args::{AskArgs, ChangeArgs},
@@ -98,8 +99,9 @@ fn configure(change: &ChangeArgs, name: &str, value: Option<String>) -> Result<(
 fn find<'a>(settings: &'a SettingsBody, name: &str) -> Result<&'a SettingBody, Failure> {
     settings.settings.get(name).ok_or_else(|| {
         let known: Vec<&str> = settings.settings.keys().map(String::as_str).collect();
-        let message = format!("there is no setting `{name}`; choose one of {}", known.join(", "));
-        Failure::usage("unknown-setting", message)
+        let cause = format!("there is no setting `{name}`");
+        let remedy = format!("choose one of {}", known.join(", "));
+        Failure::new(codes::UNKNOWN_SETTING, cause).with_remedy(remedy)
     })
 }
 

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use rivven_admin::internal::{Json, StateAnswerBody, ops};
 use rivven_cluster::transport::random_bytes;
-use rivven_types::internal::shell_option;
+use rivven_types::{codes, internal::shell_option};
 
 use crate::{
     cli::{
@@ -135,7 +135,7 @@ fn propose(
     let key = match key {
         Some(key) => key,
         None => {
-            let random = random_bytes().map_err(|error| Failure::runtime(error.code(), error))?;
+            let random = random_bytes().map_err(|error| Failure::of(&error))?;
             format!("{:032x}", u128::from_le_bytes(random))
         }
     };
@@ -162,7 +162,7 @@ fn propose(
 /// Whether `error` leaves it unknown if the command was applied, so that only a retry can tell. The error `answer-lost`
 /// does not count, because it means that the command was applied.
 fn needs_repeat(error: &ClientError) -> bool {
-    let is_applied = matches!(error, ClientError::Refused { body, .. } if body.code == "answer-lost");
+    let is_applied = error.code() == codes::ANSWER_LOST;
     error.may_have_happened() && !is_applied
 }
 
@@ -170,8 +170,9 @@ fn needs_repeat(error: &ClientError) -> bool {
 fn json_of(argument: String) -> Result<String, Failure> {
     match argument.as_str() {
         "-" => read_text(std::io::stdin(), MAX_INPUT).map_err(|error| {
-            let message = format!("cannot read standard input: {error}; send one JSON value, in UTF-8");
-            Failure::usage("bad-json", message)
+            let cause = format!("cannot read standard input: {error}");
+            let remedy = "send one JSON value, in UTF-8";
+            Failure::new(codes::BAD_JSON, cause).with_remedy(remedy)
         }),
         _ => Ok(argument),
     }

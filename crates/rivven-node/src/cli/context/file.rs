@@ -8,7 +8,7 @@ use std::{
 
 use rivven_cluster::{PeerAddr, configuration::check_expanded, disk};
 use rivven_transport::{Carrier, identity::SanTemplate};
-use rivven_types::internal::ShellCommand;
+use rivven_types::{codes, internal::ShellCommand};
 use serde::Deserialize;
 
 use crate::cli::{
@@ -67,7 +67,7 @@ impl Contexts {
         };
         if let Some(path) = variable(FILE_VARIABLE) {
             check_expanded(&path)
-                .map_err(|help| Failure::usage("bad-contexts", format!("{FILE_VARIABLE}: {help}")))?;
+                .map_err(|help| Failure::new(codes::BAD_CONTEXTS, format!("{FILE_VARIABLE}: {help}")))?;
             return Ok(path);
         }
         // A relative path in XDG_CONFIG_HOME is ignored (XDG Base Directory Specification).
@@ -75,10 +75,9 @@ impl Contexts {
         let home = variable(if cfg!(windows) { "USERPROFILE" } else { "HOME" });
         let dir = configured.or_else(|| Some(home?.join(".config")));
         let dir = dir.ok_or_else(|| {
-            let message = format!(
-                "the environment names no home directory; set {FILE_VARIABLE} to the path of the file"
-            );
-            Failure::usage("bad-contexts", message)
+            let cause = "the environment names no home directory";
+            let remedy = format!("set {FILE_VARIABLE} to the path of the file");
+            Failure::new(codes::BAD_CONTEXTS, cause).with_remedy(remedy)
         })?;
         Ok(dir.join(FILE_NAME))
     }
@@ -137,11 +136,9 @@ impl Contexts {
                 [] => "none is saved yet".to_owned(),
                 known => format!("saved are {}", known.join(", ")),
             };
-            let message = format!(
-                "there is no context {name}: {known}; save it with `{}`",
-                set_command(name)
-            );
-            Failure::usage("unknown-context", message)
+            let cause = format!("there is no context {name}: {known}");
+            let remedy = format!("save it with `{}`", set_command(name));
+            Failure::new(codes::UNKNOWN_CONTEXT, cause).with_remedy(remedy)
         })
     }
 
@@ -199,11 +196,11 @@ pub(super) fn set_command(name: &str) -> ShellCommand {
 }
 
 fn unusable(path: &Path, error: &dyn fmt::Display) -> Failure {
-    let message = format!(
-        "cannot use the contexts in {}: {error}; correct the file, or delete it and save the contexts again",
-        path.display()
-    );
-    Failure::usage("bad-contexts", message).with_lines()
+    let cause = format!("cannot use the contexts in {}: {error}", path.display());
+    let remedy = "correct the file, or delete it and save the contexts again";
+    Failure::new(codes::BAD_CONTEXTS, cause)
+        .with_remedy(remedy)
+        .with_lines()
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use rivven_cluster::offline::{self, DirCheck};
 use rivven_state::{FileCheck, check_files};
+use rivven_types::codes;
 
 use crate::cli::{failure::Failure, output::Output, run::log};
 
@@ -17,11 +18,8 @@ pub(crate) fn run(data_dir: &Path, out: &mut Output) -> Result<(), Failure> {
         ..
     } = offline::check(data_dir)?;
     let states = check_files(data_dir).map_err(|error| {
-        let message = format!(
-            "cannot list the states in {}: {error}; check the disk",
-            data_dir.display()
-        );
-        Failure::runtime("state-damaged", message)
+        let cause = format!("cannot list the states in {}: {error}", data_dir.display());
+        Failure::new(codes::STATE_DAMAGED, cause).with_remedy("check the disk")
     })?;
     out.fields(serde_json::json!({
         "log": {
@@ -64,12 +62,10 @@ pub(crate) fn run(data_dir: &Path, out: &mut Output) -> Result<(), Failure> {
         out.line(format_args!("state     {}: {}", state.name, describe(state)));
     }
     if let Some(damaged) = states.iter().find(|state| !state.faults.is_empty()) {
-        let message = format!(
-            "the files of state {} are damaged or missing; start the node, which another replica then refills. If no other \
-             has the state, put the files back or restore a backup",
-            damaged.name
-        );
-        return Err(Failure::runtime("state-damaged", message));
+        let cause = format!("the files of state {} are damaged or missing", damaged.name);
+        let remedy = "start the node, which another replica then refills. If no other has the state, put the files \
+                      back or restore a backup";
+        return Err(Failure::new(codes::STATE_DAMAGED, cause).with_remedy(remedy));
     }
     out.line("the node can be started");
     Ok(())

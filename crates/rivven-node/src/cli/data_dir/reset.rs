@@ -59,7 +59,7 @@ pub(crate) struct ResetArgs {
 }
 
 pub(crate) fn run(ResetArgs { data_dir }: &ResetArgs, out: &mut Output) -> Result<(), Failure> {
-    let refused = |error: NodeDirError| Failure::runtime(error.code(), &error);
+    let refused = |error: NodeDirError| Failure::of(&error);
     let failed = |error: io::Error| not_written(data_dir, &error);
     let path = data_dir.clone();
     let all = match disk::names(data_dir) {

@@ -3,6 +3,8 @@
 mod screen;
 mod steps;
 
+use rivven_types::codes;
+
 use crate::{
     cli::{failure::Failure, output::Output, runtime::block_on},
     harness::{Harness, HarnessOptions},
@@ -25,7 +27,7 @@ pub(crate) fn run(keep: bool, out: &mut Output) -> Result<(), Failure> {
         let outcome = tokio::select! {
             biased;
             cause = stop.requested() => {
-                return Err(Failure::runtime("interrupted", format_args!("interrupted by {cause}")));
+                return Err(Failure::new(codes::INTERRUPTED, format_args!("interrupted by {cause}")));
             }
             outcome = steps::run(&mut harness, &mut screen) => outcome,
         };

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use rivven_cluster::{Client, ClientConfig, Kv, PeerAddr, ReadError, WriteError, raft};
+use rivven_cluster::{Client, ClientConfig, Kv, PeerAddr};
+use rivven_types::codes;
 
 use crate::cli::{
     args::{duration, server::ServerArgs},
@@ -103,24 +104,9 @@ fn timeout(text: &str) -> Result<Duration, String> {
 }
 
 pub(super) fn no_such_key(key: &str) -> Failure {
-    let message = format!("there is no key {key}; `rivven-node kv list` shows which there are");
-    Failure::runtime("key-not-found", message)
-}
-
-impl From<WriteError> for Failure {
-    fn from(error: WriteError) -> Self {
-        Self::runtime(error.code(), &error)
-    }
-}
-
-impl From<ReadError> for Failure {
-    fn from(error: ReadError) -> Self {
-        let code = match &error {
-            ReadError::Raft(raft::ReadError::Refused(refusal)) => &refusal.code,
-            error => error.code(),
-        };
-        Self::runtime(code, &error)
-    }
+    let cause = format!("there is no key {key}");
+    let remedy = "`rivven-node kv list` shows which there are";
+    Failure::new(codes::KEY_NOT_FOUND, cause).with_remedy(remedy)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::{
 
 use clap::Args;
 use rivven_cluster::{Consistency, advice::shell_quoted, keys::KeyRange, offline};
+use rivven_types::codes;
 
 use super::{
     connection::{ConnectArgs, with_kv},
@@ -119,11 +120,9 @@ fn export_backup(path: &Path, args: &ExportArgs, out: &mut Output) -> Result<(),
             || "an earlier backup".to_owned(),
             |lack| format!("--backup {}", shell_quoted(&lack.backup.file.to_string_lossy())),
         );
-        let message = format!(
-            "the backup has no key that begins with {:?}; check the prefix, or choose {other}",
-            args.prefix
-        );
-        return Err(Failure::runtime("nothing-to-restore", message));
+        let cause = format!("the backup has no key that begins with {:?}", args.prefix);
+        let remedy = format!("check the prefix, or choose {other}");
+        return Err(Failure::new(codes::NOTHING_TO_RESTORE, cause).with_remedy(remedy));
     }
     remark(&format!("exported {}", counted(count, "key")));
     Ok(())

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rivven_cluster::{Consistency, Kv, Swap};
+use rivven_types::codes;
 use serde_json::json;
 
 use super::{
@@ -80,22 +81,20 @@ struct Change<'a> {
 
 pub(super) fn run(args: &ImportArgs, out: &mut Output) -> Result<(), Failure> {
     let dump = read(args).map_err(|cause| {
-        let message = format!(
-            "cannot import {}: {cause}; correct it, or export it again",
-            args.file.display()
-        );
-        Failure::usage("bad-import", message)
+        let cause = format!("cannot import {}: {cause}", args.file.display());
+        let remedy = "correct it, or export it again";
+        Failure::new(codes::BAD_IMPORT, cause).with_remedy(remedy)
     })?;
     if let Some(key) = dump
         .entries()
         .map(|(key, _)| key)
         .find(|key| !args.own_keys && key.starts_with(OWN_KEYS))
     {
-        let message = format!(
-            "the key {key} is below {OWN_KEYS}, where the cluster keeps its own, so nothing was imported; choose another \
-             --prefix, or give --own-keys if they come from this cluster"
+        let cause = format!(
+            "the key {key} is below {OWN_KEYS}, where the cluster keeps its own, so nothing was imported"
         );
-        return Err(Failure::usage("bad-import", message));
+        let remedy = "choose another --prefix, or give --own-keys if they come from this cluster";
+        return Err(Failure::new(codes::BAD_IMPORT, cause).with_remedy(remedy));
     }
     check(&dump, args)?;
     args.connection.announce();
@@ -104,9 +103,9 @@ pub(super) fn run(args: &ImportArgs, out: &mut Output) -> Result<(), Failure> {
         let is_overwriting =
             args.existing == Existing::Overwrite && changes.iter().any(|change| change.replaces.is_some());
         if is_overwriting && !args.empty_values && dump.has_only_empty_values() {
-            let message = "all values are empty, and would overwrite others, so nothing was imported; export them again without \
-                           --keys-only, or add --empty-values";
-            return Err(Failure::usage("bad-import", message));
+            let cause = "all values are empty, and would overwrite others, so nothing was imported";
+            let remedy = "export them again without --keys-only, or add --empty-values";
+            return Err(Failure::new(codes::BAD_IMPORT, cause).with_remedy(remedy));
         }
         if !args.plan {
             write(&kv, &changes, args.existing).await?;
@@ -159,24 +158,30 @@ fn check(dump: &Dump, args: &ImportArgs) -> Result<(), Failure> {
         ));
     }
     let count = dump.len();
-    let cause = match (dump.invalid.first(), args.expect) {
-        (Some(first), _) if !args.skip_invalid => format!(
-            "{first} ({} in all); correct them, or import the others with --skip-invalid",
-            counted(dump.invalid.len() as u64, "such key")
+    let (cause, remedy) = match (dump.invalid.first(), args.expect) {
+        (Some(first), _) if !args.skip_invalid => (
+            format!(
+                "{first} ({} in all)",
+                counted(dump.invalid.len() as u64, "such key")
+            ),
+            "correct them, or import the others with --skip-invalid".to_owned(),
         ),
-        (_, Some(expected)) if expected != count => {
-            format!("it has {count} keys, and not {expected}; export it again")
-        }
-        (_, None) if dump.is_cut => format!(
-            "the export lacks lines; export it again, or add --expect {count} if you have removed them yourself"
+        (_, Some(expected)) if expected != count => (
+            format!("it has {count} keys, and not {expected}"),
+            "export it again".to_owned(),
         ),
-        (_, None) if count == 0 => {
-            "it has no key; check the command that has written it, or add --expect 0".to_owned()
-        }
+        (_, None) if dump.is_cut => (
+            "the export lacks lines".to_owned(),
+            format!("export it again, or add --expect {count} if you have removed them yourself"),
+        ),
+        (_, None) if count == 0 => (
+            "it has no key".to_owned(),
+            "check the command that has written it, or add --expect 0".to_owned(),
+        ),
         _ => return Ok(()),
     };
-    let message = format!("nothing was imported from {}: {cause}", args.file.display());
-    Err(Failure::usage("bad-import", message))
+    let cause = format!("nothing was imported from {}: {cause}", args.file.display());
+    Err(Failure::new(codes::BAD_IMPORT, cause).with_remedy(remedy))
 }
 
 fn read(args: &ImportArgs) -> Result<Dump, String> {
@@ -210,13 +215,13 @@ async fn compare<'a>(kv: &Kv, dump: &'a Dump) -> Result<Vec<Change<'a>>, Failure
 async fn write(kv: &Kv, changes: &[Change<'_>], existing: Existing) -> Result<(), Failure> {
     let mut different = changes.iter().filter(|change| change.replaces.is_some());
     if let (Existing::Fail, Some(first)) = (existing, different.next()) {
-        let message = format!(
-            "the key {} exists with another value ({} in all), so nothing was imported; list them with --plan, and \
-             choose `--existing skip` or `--existing overwrite`",
+        let cause = format!(
+            "the key {} exists with another value ({} in all), so nothing was imported",
             first.key,
             1 + different.count()
         );
-        return Err(Failure::runtime("import-conflict", message));
+        let remedy = "list them with --plan, and choose `--existing skip` or `--existing overwrite`";
+        return Err(Failure::new(codes::IMPORT_CONFLICT, cause).with_remedy(remedy));
     }
     let wanted = changes
         .iter()
@@ -232,11 +237,9 @@ async fn write(kv: &Kv, changes: &[Change<'_>], existing: Existing) -> Result<()
         if matches!(swap, Swap::Done { .. }) {
             return Ok(());
         }
-        let message = format!(
-            "the key {} was changed meanwhile; stop the program that writes it",
-            change.key
-        );
-        Err(Failure::runtime("import-conflict", message))
+        let cause = format!("the key {} was changed meanwhile", change.key);
+        let remedy = "stop the program that writes it";
+        Err(Failure::new(codes::IMPORT_CONFLICT, cause).with_remedy(remedy))
     });
     let written = writes.buffer_unordered(AT_ONCE).try_collect::<()>().await;
     written.map_err(|failure| failure.after("the import is incomplete, and continues if you repeat it: "))

@@ -10,6 +10,7 @@ use rivven_cluster::{
     Consistency, Kv,
     keys::{KeyRange, KvLease, LeaseId},
 };
+use rivven_types::codes;
 use serde::Serialize;
 use serde_json::json;
 
@@ -119,10 +120,9 @@ pub(super) fn run(command: LeaseCommand, out: &mut Output) -> Result<(), Failure
 async fn find(kv: &Kv, id: u64) -> Result<KvLease, Failure> {
     let found = kv.lease(LeaseId(id), Consistency::Linearizable).await?;
     found.ok_or_else(|| {
-        let message = format!(
-            "there is no lease {id}, or it has expired; create one with `rivven-node kv lease grant`"
-        );
-        Failure::runtime("lease-not-found", message)
+        let cause = format!("there is no lease {id}, or it has expired");
+        let remedy = "create one with `rivven-node kv lease grant`";
+        Failure::new(codes::LEASE_NOT_FOUND, cause).with_remedy(remedy)
     })
 }
 

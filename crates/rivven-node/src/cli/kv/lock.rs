@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, io::Write as _, process::Command, time::Duratio
 
 use clap::Args;
 use rivven_cluster::{ElectionGuard, Kv, LockGuard, WriteError, locks::LockError};
+use rivven_types::codes;
 use serde::Serialize;
 
 use self::child::Child;
@@ -238,11 +239,9 @@ async fn hold(args: &HoldArgs, held: &Held, stop: &mut Stop, out: &mut Output) -
     // The lock counts as lost after nine tenths of the time to live; the command must end before the rest has passed.
     let grace = args.ttl / 20;
     let mut child = Child::start(command, held.time_left() + grace).map_err(|error| {
-        let message = format!(
-            "cannot run {}: {error}; check the name of the command",
-            program.display()
-        );
-        Failure::usage("command-not-run", message)
+        let cause = format!("cannot run {}: {error}", program.display());
+        let remedy = "check the name of the command";
+        Failure::new(codes::COMMAND_NOT_RUN, cause).with_remedy(remedy)
     })?;
     out.leave_to_command();
     let postpone = child.postponer()?;
@@ -302,7 +301,7 @@ async fn leaders(args: &ElectionArgs, out: &mut Output) -> Result<(), Failure> {
             tokio::select! {
                 biased;
                 _ = stop.requested() => break,
-                leader = watch.next() => show(leader.map_err(|error| Failure::runtime(error.code(), &error))?, out),
+                leader = watch.next() => show(leader.map_err(|error| Failure::of(&error))?, out),
             }
         }
         Ok(())
@@ -331,28 +330,18 @@ fn show(leader: Option<rivven_cluster::locks::ElectionLeader>, out: &mut Output)
 }
 
 fn busy(name: &str) -> Failure {
-    let message = format!("another program holds {name}; try again later, or wait longer with --wait");
-    Failure::runtime("lock-held", message)
+    let cause = format!("another program holds {name}");
+    let remedy = "try again later, or wait longer with --wait";
+    Failure::new(codes::LOCK_HELD, cause).with_remedy(remedy)
 }
 
 fn lost(effect: &str) -> Failure {
-    let message = format!(
-        "the lock was lost, because no renewal was confirmed in time{effect}; check the cluster with \
-         `rivven-node status`, then run it again"
-    );
-    Failure::runtime("lock-lost", message)
+    let cause = format!("the lock was lost, because no renewal was confirmed in time{effect}");
+    let remedy = "check the cluster with `rivven-node status`, then run it again";
+    Failure::new(codes::LOCK_LOST, cause).with_remedy(remedy)
 }
 
 fn interrupted(cause: &str) -> Failure {
-    let message = format!("interrupted by {cause} while waiting; the command did not run");
-    Failure::runtime("interrupted", message)
-}
-
-impl From<LockError> for Failure {
-    fn from(error: LockError) -> Self {
-        match &error {
-            LockError::InvalidName { .. } => Self::usage(error.code(), &error),
-            _ => Self::runtime(error.code(), &error),
-        }
-    }
+    let cause = format!("interrupted by {cause} while waiting");
+    Failure::new(codes::INTERRUPTED, cause).with_remedy("the command did not run")
 }

@@ -124,7 +124,7 @@ pub(super) async fn watch(args: WatchArgs, out: &mut Output) -> Result<(), Failu
                     printable(&cause.to_string())
                 );
             }
-            Err(error) => return Err(Failure::runtime(error.code(), &error)),
+            Err(error) => return Err(Failure::of(&error)),
         }
         if out.is_lost() {
             break;

@@ -10,6 +10,7 @@ use rivven_cluster::{
     KvTxn,
     keys::{KvCommitted, KvOpResult},
 };
+use rivven_types::codes;
 use serde::Serialize;
 
 use self::syntax::Syntax;
@@ -68,7 +69,7 @@ enum ResultBody {
 }
 
 impl TxnArgs {
-    fn transaction(&self) -> Result<KvTxn, String> {
+    fn transaction(&self) -> Result<KvTxn, Failure> {
         let syntax = if self.literal {
             Syntax::Literal
         } else {
@@ -87,7 +88,9 @@ impl TxnArgs {
         txn.then = match self.operations.as_slice() {
             [only] if only == "-" => {
                 let text = read_text(io::stdin(), MAX_INPUT).map_err(|error| {
-                    format!("cannot read standard input: {error}; send one operation per line, in UTF-8")
+                    let cause = format!("cannot read standard input: {error}");
+                    Failure::new(codes::BAD_OPERATION, cause)
+                        .with_remedy("send one operation per line, in UTF-8")
                 })?;
                 syntax.lines(&text)?
             }
@@ -98,14 +101,12 @@ impl TxnArgs {
 }
 
 pub(super) fn run(args: &TxnArgs, out: &mut Output) -> Result<(), Failure> {
-    let txn = args
-        .transaction()
-        .map_err(|message| Failure::usage("bad-operation", message))?;
+    let txn = args.transaction()?;
     let has_alternative = !txn.otherwise.is_empty();
     let done = block_on(write_once(&args.connection, async |kv| Ok(kv.txn(txn).await?)))?;
     if !done.succeeded && !has_alternative {
-        let message = "a condition does not hold, and nothing was changed; read the keys, then repeat";
-        return Err(Failure::runtime("key-changed", message));
+        let cause = "a condition does not hold, and nothing was changed";
+        return Err(Failure::new(codes::KEY_CHANGED, cause).with_remedy("read the keys, then repeat"));
     }
     show(&done, out);
     Ok(())

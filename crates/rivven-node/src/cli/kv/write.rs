@@ -11,7 +11,7 @@ use rivven_cluster::{
     Consistency, KvTxn, Swap,
     keys::{KeyRange, KvOp, KvOpResult, LeaseId, Lifetime, MAX_VALUE_BYTES},
 };
-use rivven_types::internal::shell_option;
+use rivven_types::{codes, internal::shell_option};
 use serde::Serialize;
 
 use super::connection::{ConnectArgs, no_such_key, with_kv, write_once};
@@ -155,8 +155,9 @@ fn delete_prefix(
     }))?;
     let entries = || found.iter().flat_map(|page| &page.entries);
     let Some((first, _)) = entries().next() else {
-        let message = format!("no key begins with {prefix}; `rivven-node kv list` shows which there are");
-        return Err(Failure::runtime("key-not-found", message));
+        let cause = format!("no key begins with {prefix}");
+        let remedy = "`rivven-node kv list` shows which there are";
+        return Err(Failure::new(codes::KEY_NOT_FOUND, cause).with_remedy(remedy));
     };
     let at_least = if found.iter().any(|page| page.more) {
         "at least "
@@ -170,11 +171,9 @@ fn delete_prefix(
     );
     let question = format!("{count}\nType the prefix to delete them: ");
     if !is_confirmed(prefix, confirm, &question)? {
-        let message = format!(
-            "{count}, and nothing was deleted; confirm with {}",
-            shell_option("--confirm", prefix)
-        );
-        return Err(Failure::usage("not-confirmed", message));
+        let cause = format!("{count}, and nothing was deleted");
+        let remedy = format!("confirm with {}", shell_option("--confirm", prefix));
+        return Err(Failure::new(codes::NOT_CONFIRMED, cause).with_remedy(remedy));
     }
     let deleted = block_on(write_once(connection, async |kv| {
         let mut deleted = 0_u64;
@@ -217,10 +216,10 @@ fn value_of(text: &str) -> Result<Bytes, Failure> {
 fn swapped(key: &str, swap: Swap) -> Result<u64, Failure> {
     match swap {
         Swap::Done { revision, .. } => Ok(revision),
-        Swap::Conflict { current: Some(at) } => Err(Failure::runtime(
-            "key-changed",
-            format_args!("{key} is at revision {at}, and nothing was changed; read it again, then repeat"),
-        )),
+        Swap::Conflict { current: Some(at) } => {
+            let cause = format!("{key} is at revision {at}, and nothing was changed");
+            Err(Failure::new(codes::KEY_CHANGED, cause).with_remedy("read it again, then repeat"))
+        }
         Swap::Conflict { current: None } => Err(no_such_key(key)),
     }
 }
@@ -230,16 +229,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_conflict_says_what_to_do() {
-        let current = Some(7);
-        let text = swapped("k", Swap::Conflict { current }).unwrap_err().to_string();
-        assert!(
-            text.starts_with("error[key-changed]: k is at revision 7"),
-            "{text}"
-        );
-        let text = swapped("k", Swap::Conflict { current: None })
-            .unwrap_err()
-            .to_string();
-        assert!(text.contains("help: `rivven-node kv list`"), "{text}");
+    fn a_conflict_tells_a_changed_key_from_a_missing_one() {
+        for (current, code) in [(Some(7), "key-changed"), (None, "key-not-found")] {
+            assert_eq!(swapped("k", Swap::Conflict { current }).unwrap_err().code(), code);
+        }
     }
 }

@@ -1,25 +1,10 @@
-//! Formats the sizes, rates and durations of rebalance plans and of their progress.
+//! Tables of the sizes and rates of rebalance plans, and of their progress.
 
 use comfy_table::Table;
 use rivven_cluster::partition::{NodeProgress, PlanSizes};
+use rivven_types::internal::{size, span};
 
 use super::table;
-
-pub(crate) fn size(bytes: u64) -> String {
-    let units = ["KiB", "MiB", "GiB", "TiB"].into_iter().zip([10, 20, 30, 40]);
-    match units.take_while(|(_, bits)| bytes >> bits > 0).last() {
-        Some((unit, bits)) => format!("{:.1} {unit}", bytes as f64 / (1_u64 << bits) as f64),
-        None => format!("{bytes} B"),
-    }
-}
-
-fn time(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds.div_ceil(60)),
-        _ => format!("{:.1} h", seconds as f64 / 3_600.0),
-    }
-}
 
 /// Effect of a plan on each node.
 pub(crate) fn planned_nodes(sizes: &PlanSizes) -> Table {
@@ -39,7 +24,7 @@ pub(crate) fn planned_nodes(sizes: &PlanSizes) -> Table {
 pub(crate) fn cost(sizes: &PlanSizes) -> String {
     let copied = format!("copies {}", size(sizes.copied_bytes));
     match sizes.bytes_per_second.zip(sizes.seconds) {
-        Some((rate, seconds)) => format!("{copied} at up to {}/s, in {} or more", size(rate), time(seconds)),
+        Some((rate, seconds)) => format!("{copied} at up to {}/s, in {} or more", size(rate), span(seconds)),
         None => copied,
     }
 }
@@ -61,7 +46,7 @@ pub(crate) fn copies(nodes: &[NodeProgress]) -> Option<Table> {
             size(node.bytes),
             size(node.bytes_left),
             format!("{}/s", size(node.bytes_per_second)),
-            node.seconds_left.map_or_else(|| "-".to_owned(), time),
+            node.seconds_left.map_or_else(|| "-".to_owned(), span),
         ]);
     }
     (!table.is_empty()).then_some(table)

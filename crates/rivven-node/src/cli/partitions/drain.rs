@@ -6,6 +6,7 @@ use clap::Args;
 use hyper::StatusCode;
 use rivven_admin::internal::{DrainBody, ops};
 use rivven_cluster::NodeId;
+use rivven_types::codes;
 use tokio::time::Instant;
 
 use crate::{
@@ -81,12 +82,13 @@ pub(crate) fn drain(args: &DrainArgs, out: &mut Output) -> Result<(), Failure> {
     }
     if args.wait {
         let waits: Vec<_> = drained.waits.iter().map(|wait| wait.text.as_str()).collect();
-        let message = format!(
-            "node {node} cannot be stopped without an interruption yet: {}; it stays drained, so repeat the command, or \
-             run `rivven-node node resume {node}`",
-            waits.join(", and ").replace("; ", ", ")
+        let cause = format!(
+            "node {node} cannot be stopped without an interruption yet: {}",
+            waits.join(", and ")
         );
-        return Err(Failure::runtime("not-safe-to-stop", message));
+        let remedy =
+            format!("it stays drained, so repeat the command, or run `rivven-node node resume {node}`");
+        return Err(Failure::new(codes::NOT_SAFE_TO_STOP, cause).with_remedy(remedy));
     }
     if out.json(&drained) {
         return Ok(());

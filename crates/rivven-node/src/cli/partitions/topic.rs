@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use rivven_admin::internal::{
     AssignmentsBody, ChangeTopicBody, CreateTopicBody, Json, Paging, TopicsBody, ops,
 };
-use rivven_types::internal::shell_option;
+use rivven_types::{codes, internal::shell_option};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::{
@@ -169,10 +169,8 @@ fn show(name: &str, page: &PageArgs, ask: &AskArgs, out: &mut Output) -> Result<
         .map(str::parse::<u32>)
         .transpose()
         .map_err(|_| {
-            Failure::usage(
-                "bad-parameter",
-                "--after is not the number of a partition; name one, or leave the topic out",
-            )
+            Failure::new(codes::BAD_PARAMETER, "--after is not the number of a partition")
+                .with_remedy("name one, or leave the topic out")
         })?;
     let request = ops::Topic {
         name: name.to_owned(),

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use rivven_cluster::ClusterConfig;
+use rivven_types::codes;
 
 use crate::cli::{args::RunArgs, failure::Failure, output::Output};
 
@@ -24,8 +25,9 @@ pub(crate) fn load(args: &RunArgs) -> Result<ClusterConfig, Failure> {
     for (path, flag, value) in flags {
         if let Some(value) = value {
             let text = value.to_str().ok_or_else(|| {
-                let message = format!("{flag} is not UTF-8; choose a path that is");
-                Failure::usage("path-not-utf8", message)
+                let cause = format!("{flag} is not UTF-8");
+                let remedy = "choose a path that is";
+                Failure::new(codes::PATH_NOT_UTF8, cause).with_remedy(remedy)
             })?;
             config.set(path, text, flag)?;
         }
@@ -71,8 +73,9 @@ fn environment() -> Result<Vec<(String, String)>, Failure> {
         match (name.into_string(), value.into_string()) {
             (Ok(name), Ok(value)) => variables.push((name, value)),
             (Ok(name), Err(_)) if name.starts_with(ENV_PREFIX) => {
-                let message = format!("{name} is not UTF-8; choose a value that is");
-                return Err(Failure::usage("path-not-utf8", message));
+                let cause = format!("{name} is not UTF-8");
+                let remedy = "choose a value that is";
+                return Err(Failure::new(codes::PATH_NOT_UTF8, cause).with_remedy(remedy));
             }
             _ => {}
         }

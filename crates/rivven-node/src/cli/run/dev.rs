@@ -7,6 +7,7 @@ use std::{
 
 use rivven_cluster::{ClusterConfig, Profile, offline};
 use rivven_transport::identity::{Label, SanTemplate, Subject, issue_to, node_dir_name, write_cluster};
+use rivven_types::codes;
 use tempfile::TempDir;
 
 use crate::cli::failure::Failure;
@@ -32,17 +33,16 @@ pub(crate) fn config() -> ClusterConfig {
 /// Keep the returned directory until the node has stopped: dropping it deletes the data.
 pub(crate) fn prepare(config: &mut ClusterConfig) -> Result<Option<TempDir>, Failure> {
     if !config.bind_address.ip().is_loopback() {
-        let message = format!(
-            "--dev serves loopback only, and cluster.bind_address is {}; use 127.0.0.1, or make \
-             certificates with `rivven-node cert init` and leave --dev out",
+        let cause = format!(
+            "--dev serves loopback only, and cluster.bind_address is {}",
             config.bind_address
         );
-        return Err(Failure::usage("dev-not-loopback", message));
+        let remedy = "use 127.0.0.1, or make certificates with `rivven-node cert init` and leave --dev out";
+        return Err(Failure::new(codes::DEV_NOT_LOOPBACK, cause).with_remedy(remedy));
     }
     if !config.raft.peers.is_empty() {
-        let message =
-            "--dev runs a cluster of one, and cluster.raft.peers names others; leave one of them out";
-        return Err(Failure::usage("dev-has-peers", message));
+        let cause = "--dev runs a cluster of one, and cluster.raft.peers names others";
+        return Err(Failure::new(codes::DEV_HAS_PEERS, cause).with_remedy("leave one of them out"));
     }
     // Other programs use this port for TCP, and a first try should not fail because of them.
     config
@@ -60,7 +60,7 @@ pub(crate) fn prepare(config: &mut ClusterConfig) -> Result<Option<TempDir>, Fai
         if !node_dir.exists() {
             write_cluster(&data_dir.join(DEV_TLS), &[config.node_id])?;
         }
-        let name = Label::new(CLIENT).map_err(|error| Failure::runtime("failed", error))?;
+        let name = Label::new(CLIENT).map_err(|error| Failure::new(codes::FAILED, error))?;
         for (dir, subject) in [
             (client_dir(&data_dir), Subject::Client(name.clone())),
             (admin_dir(&data_dir), Subject::Operator(name)),
@@ -114,8 +114,7 @@ mod tests {
     fn dev_is_refused_where_others_could_reach_it() {
         let mut public = config();
         public.bind_address = "0.0.0.0:9093".parse().unwrap();
-        let text = prepare(&mut public).unwrap_err().to_string();
-        assert!(text.starts_with("error[dev-not-loopback]"), "{text}");
+        assert_eq!(prepare(&mut public).unwrap_err().code(), "dev-not-loopback");
         let mut with_peers = config();
         with_peers.raft.peers = vec!["node2:9093".parse().unwrap()];
         assert!(prepare(&mut with_peers).is_err());

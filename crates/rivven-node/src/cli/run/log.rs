@@ -2,6 +2,7 @@
 
 use std::{fmt::Display, io::IsTerminal as _};
 
+use rivven_types::codes;
 use tracing::Level;
 use tracing_subscriber::{
     Layer as _, filter::Targets, fmt, layer::SubscriberExt as _, reload, util::SubscriberInitExt as _,
@@ -55,11 +56,9 @@ pub(crate) fn filter(configured: Option<&str>) -> Result<Targets, Failure> {
         (None, None) => ("the default", DEFAULT_FILTER),
     };
     parse(text).map_err(|error| {
-        let message = format!(
-            "{source}={text:?} is not a log filter ({error}); write something like \
-             `info` or `info,rivven_raft=debug`"
-        );
-        Failure::usage("bad-log-filter", message)
+        let cause = format!("{source}={text:?} is not a log filter ({error})");
+        let remedy = "write something like `info` or `info,rivven_raft=debug`";
+        Failure::new(codes::BAD_LOG_FILTER, cause).with_remedy(remedy)
     })
 }
 
@@ -88,7 +87,7 @@ fn is_module_path(text: &str) -> bool {
 }
 
 fn not_started(error: impl Display) -> Failure {
-    Failure::runtime("log-not-started", error)
+    Failure::new(codes::LOG_NOT_STARTED, error)
 }
 
 #[cfg(test)]

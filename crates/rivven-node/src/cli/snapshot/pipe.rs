@@ -7,6 +7,7 @@ use std::{
 };
 
 use rivven_cluster::lifecycle::BackupRun;
+use rivven_types::codes;
 use tempfile::NamedTempFile;
 
 use super::source::SourceArgs;
@@ -22,15 +23,14 @@ pub(super) fn is_standard(file: &Path) -> bool {
 /// Writes a backup to standard output, without a file, and compares its checksum with that of the node.
 pub(super) fn save(source: &SourceArgs) -> Result<(), Failure> {
     if io::stdout().is_terminal() {
-        let message = "a backup is not written to a terminal; name a file, or redirect the output, and leave out `-t` of \
-                       ssh, docker or kubectl";
-        return Err(Failure::usage("file-not-written", message));
+        let cause = "a backup is not written to a terminal";
+        let remedy = "name a file, or redirect the output, and leave out `-t` of ssh, docker or kubectl";
+        return Err(Failure::new(codes::WRONG_USAGE, cause).with_remedy(remedy));
     }
     let lost = |error: io::Error| {
-        let message = format!(
-            "cannot write the backup to standard output: {error}; discard the part, and save it again"
-        );
-        Failure::runtime("file-not-written", message)
+        let cause = format!("cannot write the backup to standard output: {error}");
+        let remedy = "discard the part, and save it again";
+        Failure::new(codes::FILE_NOT_WRITTEN, cause).with_remedy(remedy)
     };
     block_on(async {
         let mut stream = source.open().await?;
@@ -44,8 +44,9 @@ pub(super) fn save(source: &SourceArgs) -> Result<(), Failure> {
         io::stdout().flush().map_err(lost)?;
         drop(progress);
         if format!("{checksum:08x}") != stream.checksum {
-            let message = "the backup has changed on its way from the node; discard it, and save it again";
-            return Err(Failure::runtime("backup-damaged", message));
+            let cause = "the backup has changed on its way from the node";
+            let remedy = "discard it, and save it again";
+            return Err(Failure::new(codes::BACKUP_DAMAGED, cause).with_remedy(remedy));
         }
         let bytes = stream.total_bytes;
         let last = stream.last_index;
@@ -88,11 +89,8 @@ fn copy_if_stream(
     create: impl FnOnce() -> Result<NamedTempFile, Failure>,
 ) -> Result<Option<NamedTempFile>, Failure> {
     let unreadable = |cause: &dyn std::fmt::Display, remedy: &str| {
-        let message = format!(
-            "cannot read a backup from {}: {cause}; {remedy}",
-            name(file).display()
-        );
-        Failure::runtime("backup-unreadable", message)
+        let cause = format!("cannot read a backup from {}: {cause}", name(file).display());
+        Failure::new(codes::BACKUP_UNREADABLE, cause).with_remedy(remedy)
     };
     let redirect = "pipe the backup in, with `-i` and without `-t` for docker or kubectl";
     let mut stream: Box<dyn Read> = match is_standard(file) {
@@ -134,8 +132,8 @@ fn is_pipe(file: &Path) -> bool {
 /// Creates a file in the directory for temporary files.
 pub(super) fn temporary_file() -> Result<NamedTempFile, Failure> {
     NamedTempFile::with_prefix("piped.backup.").map_err(|error| {
-        let message =
-            format!("cannot keep a copy of the backup: {error}; name a writable directory in TMPDIR");
-        Failure::runtime("file-not-written", message)
+        let cause = format!("cannot keep a copy of the backup: {error}");
+        let remedy = "name a writable directory in TMPDIR";
+        Failure::new(codes::FILE_NOT_WRITTEN, cause).with_remedy(remedy)
     })
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use rivven_cluster::offline::{self, RecoveryPlan};
+use rivven_cluster::offline::{self, RecoverOptions, RecoveryPlan};
 
 use super::{describe_member, member_bodies};
 use crate::cli::{
@@ -70,12 +70,11 @@ pub(crate) fn run(args: RecoverArgs, out: &mut Output) -> Result<(), Failure> {
         out.line("nothing was changed; with --yes-data-may-be-lost it is done");
         return Ok(());
     }
-    let recovered = block_on(async {
-        Ok(match &configured {
-            Some(config) => offline::recover_configured(&data_dir, config).await?,
-            None => offline::recover(&data_dir).await?,
-        })
-    })?;
+    let options = RecoverOptions {
+        data_dir: &data_dir,
+        config: configured.as_ref(),
+    };
+    let recovered = block_on(async { Ok(offline::recover(options).await?) })?;
     out.fields(serde_json::json!({ "is_done": true, "founding": recovered.founding.to_string() }));
     out.line(format_args!(
         "done: node {} is the only voter, under founding {}; start it, then let others join it",

@@ -5,6 +5,7 @@ use std::{path::Path, time::Duration};
 use clap::Args;
 use rivven_admin::internal::ops;
 use rivven_cluster::lifecycle::{BackupKind, BackupNote, BackupRun, BackupVolume};
+use rivven_types::codes;
 
 use crate::{
     cli::{args::ChangeArgs, failure::Failure, runtime::block_on},
@@ -40,9 +41,9 @@ impl SourceArgs {
             for (key, error) in volume.forbidden_keys() {
                 match client.get(&key, ReadLevel::Linearizable).await {
                     Ok(None) => continue,
-                    Ok(Some(_)) => result = Err(Failure::runtime(error.code(), &error)),
+                    Ok(Some(_)) => result = Err(Failure::of(&error)),
                     // The request for the backup is refused too, and names the right that it needs.
-                    Err(error) if error.code() == "key-not-granted" => {}
+                    Err(error) if error.code() == codes::KEY_NOT_GRANTED => {}
                     Err(error) => result = Err(error.into()),
                 }
                 break;

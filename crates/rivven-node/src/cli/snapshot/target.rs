@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use rivven_cluster::{
     ClusterConfig,
     identity::date_text,
-    offline::{self, BackupReport, BackupSignature, OfflineError, Refounding, Restored},
+    offline::{self, BackupReport, BackupSignature, OfflineError, Refounding, RestoreMode, Restored},
 };
 
 use crate::cli::{
@@ -48,20 +48,23 @@ impl Target {
 
     /// Checks whatever would stop [`Self::restore`].
     pub(crate) fn check(&self, file: &Path, origin: &OriginArgs) -> Result<BackupReport, OfflineError> {
-        offline::check_restore(&self.config, file, origin.ca.as_deref(), self.keeps_certificates)
+        offline::check_restore(&self.config, file, self.mode(origin))
+    }
+
+    fn mode<'a>(&self, origin: &'a OriginArgs) -> RestoreMode<'a> {
+        match self.keeps_certificates {
+            true => RestoreMode::InPlace {
+                ca: origin.ca.as_deref(),
+            },
+            false => RestoreMode::NewCluster(origin.signer()),
+        }
     }
 
     /// Restores the keys, and tells how to start the nodes.
     pub(crate) fn restore(&self, file: &Path, origin: &OriginArgs, out: &mut Output) -> Result<(), Failure> {
         let handover = Handover::before_restore(&self.config);
         let config = self.config.clone();
-        let restored = block_on(async {
-            Ok(match origin.ca.as_deref() {
-                ca if self.keeps_certificates => offline::restore_in_place(config, file, ca).await?,
-                Some(ca) => offline::restore_from(config, file, ca).await?,
-                None => offline::restore_from_any_signer(config, file).await?,
-            })
-        });
+        let restored = block_on(async { Ok(offline::restore(config, file, self.mode(origin)).await?) });
         // A restore that fails may have created a certificate.
         let given = handover.finish();
         let restored = restored?;

@@ -11,6 +11,7 @@ use std::{
 
 use clap::Args;
 use rivven_cluster::{identity::date_text, monitoring::unix_ms};
+use rivven_types::codes;
 
 use self::{answers::Answers, contents::Contents};
 use crate::cli::{
@@ -35,9 +36,9 @@ pub(crate) struct DebugArgs {
 pub(crate) fn run(args: &DebugArgs, out: &mut Output) -> Result<(), Failure> {
     let is_piped = args.out.as_deref() == Some(Path::new("-"));
     if is_piped && out.is_terminal() {
-        let message = "an archive is not written to a terminal; name a file, or redirect the output, and leave out \
-                       `-t` of ssh, docker or kubectl";
-        return Err(Failure::usage("file-not-written", message));
+        let cause = "an archive is not written to a terminal";
+        let remedy = "name a file, or redirect the output, and leave out `-t` of ssh, docker or kubectl";
+        return Err(Failure::new(codes::WRONG_USAGE, cause).with_remedy(remedy));
     }
     if let Some(file) = args.out.as_deref().filter(|_| !is_piped) {
         check_target(file)?;
@@ -69,11 +70,12 @@ fn check_target(file: &Path) -> Result<(), Failure> {
     }
     let extension = file.extension().unwrap_or_default();
     if COMPRESSED.iter().any(|known| extension == *known) {
-        let message = format!(
-            "{} is the name of a compressed file, but the archive is a plain tar file; choose a name that ends in .tar",
+        let cause = format!(
+            "{} is the name of a compressed file, but the archive is a plain tar file",
             file.display()
         );
-        return Err(Failure::usage("file-not-written", message));
+        let remedy = "choose a name that ends in .tar";
+        return Err(Failure::new(codes::WRONG_USAGE, cause).with_remedy(remedy));
     }
     Ok(())
 }

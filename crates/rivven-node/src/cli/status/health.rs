@@ -12,10 +12,11 @@ use rivven_cluster::{
     NodeId,
     lifecycle::{BackupKind, BackupOutlook},
 };
+use rivven_types::internal::millis;
 
 use super::{
     streams,
-    text::{ago, left, millis, wrapped},
+    text::{ago, left, wrapped},
 };
 use crate::cli::output::{Output, joined, printable, table};
 

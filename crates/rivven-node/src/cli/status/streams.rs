@@ -5,13 +5,10 @@ use std::cmp::Reverse;
 use comfy_table::Table;
 use rivven_admin::internal::HealthBody;
 use rivven_cluster::monitoring::{GroupStatus, TopicStatus};
+use rivven_types::internal::size;
 
 use super::text::ago;
-use crate::cli::output::{
-    joined, printable,
-    sizes::{copies, size},
-    table,
-};
+use crate::cli::output::{joined, printable, sizes::copies, table};
 
 /// Maximum number of topics, and of groups, that are shown without `-o wide`. The rows with the most lag come first.
 const MAX_ROWS: usize = 10;

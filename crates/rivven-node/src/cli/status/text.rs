@@ -1,5 +1,7 @@
 //! Text for people: wrapped lines, durations.
 
+use rivven_types::internal::span;
+
 use crate::cli::output::printable;
 
 /// Wraps `text` into lines of at most `width` characters, each after `indent` spaces. Longer words stay whole,
@@ -23,21 +25,12 @@ pub(crate) fn wrapped(text: &str, indent: usize, width: usize) -> String {
     lines.join("\n")
 }
 
-/// Duration in microseconds as milliseconds, such as `0.4 ms` or `120 ms`.
-pub(super) fn millis(micros: u64) -> String {
-    match micros {
-        0..10_000 => format!("{}.{} ms", micros / 1_000, micros % 1_000 / 100),
-        _ => format!("{} ms", micros / 1_000),
-    }
-}
-
 /// Time until `end_s`, in days, hours or minutes.
 pub(super) fn left(end_s: u64, now_s: u64) -> String {
     match end_s.saturating_sub(now_s) {
         0 => "expired".to_owned(),
-        seconds @ 1..7_200 => format!("{} min", seconds / 60),
-        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
-        seconds => format!("{} days", seconds / 86_400),
+        seconds @ 1..120 => format!("{} min", seconds / 60),
+        seconds => span(seconds),
     }
 }
 
@@ -62,7 +55,6 @@ mod tests {
 
     #[test]
     fn durations_have_one_unit() {
-        assert_eq!([millis(420), millis(12_345)], ["0.4 ms", "12 ms"]);
         let lefts = [left(9, 10), left(3_700, 100), left(90_000, 0), left(864_000, 0)];
         assert_eq!(lefts, ["expired", "60 min", "25 h", "10 days"]);
     }

@@ -8,10 +8,11 @@ use futures_util::{
     stream::{self, LocalBoxStream},
 };
 use rivven_admin::internal::RecordBody;
-use rivven_cluster::{Client, Lapsed, Position, TopicId};
+use rivven_cluster::{Client, Position, TopicId};
 use rivven_consumer::{ConsumeError, Consumer, ConsumerOptions, OutOfRange, StartAt};
 use rivven_group::{Groups, PartitionId};
 use rivven_log::{LogClient, LogError, PartitionLog, Reader, Record};
+use rivven_types::codes;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::Level;
 use tracing_subscriber::{filter::Targets, fmt, layer::SubscriberExt as _, util::SubscriberInitExt as _};
@@ -173,11 +174,9 @@ fn refuse_time_as_offset(until: Option<Place>, sources: &Sources) -> Result<(), 
     let highest_end = sources.values().map(|source| source.end).max();
     match until.zip(highest_end) {
         Some((Place::Offset(offset @ LOWEST_TIME..), end)) if end < offset => {
-            let message = format!(
-                "--until {offset} is an offset, and the highest one is {end}; for a time, write a date, or @ and \
-                 milliseconds since 1970"
-            );
-            Err(Failure::usage("bad-parameter", message))
+            let cause = format!("--until {offset} is an offset, and the highest one is {end}");
+            let remedy = "for a time, write a date, or @ and milliseconds since 1970";
+            Err(Failure::new(codes::BAD_PARAMETER, cause).with_remedy(remedy))
         }
         Some(_) | None => Ok(()),
     }
@@ -227,7 +226,7 @@ async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option
             // Too few replicas are in sync, so the leader refuses to report the end offset. Read the partition anyway,
             // with no end offset. The command then still prints all committed records, and fails only when it tries to
             // read past them.
-            Err(error) if error.code() == Lapsed::TooFewInSync.code() && args.group.is_none() => Ok(u64::MAX),
+            Err(error) if error.code() == codes::TOO_FEW_IN_SYNC && args.group.is_none() => Ok(u64::MAX),
             offsets => offsets.map(|offsets| offsets.end),
         }
     };
@@ -341,7 +340,7 @@ async fn alone(client: &Client, mut sources: Sources, printer: &mut Printer<'_>)
         let (key, records) = match read {
             (key, Ok(fetched)) => (key, fetched.records),
             // Frozen consumers with the same certificate hold its share of the node's memory until their connections end.
-            (_, Err(error)) if error.code() == "overloaded" && !printer.args.exit => {
+            (_, Err(error)) if error.code() == codes::OVERLOADED && !printer.args.exit => {
                 tracing::warn!(%error, "a consumer tries again");
                 continue;
             }
@@ -419,9 +418,11 @@ fn options(args: &ConsumeArgs) -> Result<ConsumerOptions, Failure> {
     } else {
         None
     };
-    let message =
-        "a group begins at earliest, latest or a time; set its offsets with `rivven-node group reset`";
-    options.start = start.ok_or_else(|| Failure::usage("bad-parameter", message))?;
+    options.start = start.ok_or_else(|| {
+        let cause = "a group begins at earliest, latest or a time";
+        Failure::new(codes::BAD_PARAMETER, cause)
+            .with_remedy("set its offsets with `rivven-node group reset`")
+    })?;
     options.out_of_range = match args.out_of_range {
         Policy::Fail => OutOfRange::Fail,
         Policy::Earliest => OutOfRange::Earliest,

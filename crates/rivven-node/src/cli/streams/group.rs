@@ -5,7 +5,7 @@ mod delete;
 use clap::{Args, Subcommand};
 use rivven_admin::internal::{Edge, GroupBody, GroupsBody, ResetBody, ops};
 use rivven_consumer::StartAt;
-use rivven_types::internal::ShellCommand;
+use rivven_types::{codes, internal::ShellCommand};
 
 use self::delete::DeleteArgs;
 use super::place::Place;
@@ -96,8 +96,8 @@ fn reset_request(args: &ResetArgs) -> Result<ops::ResetGroup, Failure> {
         Place::At(StartAt::TimeMs(time_ms)) => request.moment.time_ms = Some(time_ms),
         Place::Offset(offset) => request.offset = Some(offset),
         Place::At(_) | Place::Last(_) => {
-            return Err(Failure::usage(
-                "bad-parameter",
+            return Err(Failure::new(
+                codes::BAD_PARAMETER,
                 "--to takes earliest, latest, an offset or a time",
             ));
         }

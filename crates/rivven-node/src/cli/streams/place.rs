@@ -1,14 +1,13 @@
-//! [`Place`]: a position in a partition as users write it on the command line. Also converts the errors of reading and
-//! writing records into command failures.
+//! [`Place`]: a position in a partition as users write it on the command line.
 
 use std::time::Duration;
 
 use rivven_admin::internal::{checked_ms, date_ms};
 use rivven_cluster::monitoring::unix_ms;
-use rivven_consumer::{ConsumeError, StartAt};
+use rivven_consumer::StartAt;
 use rivven_log::{LogError, PartitionLog};
 
-use crate::cli::{args::duration, failure::Failure};
+use crate::cli::args::duration;
 
 /// Number of partitions to which a command sends requests at the same time.
 pub(super) const AT_ONCE: usize = 64;
@@ -56,30 +55,6 @@ impl Place {
                 .await
                 .map(|all| all.end.saturating_sub(count).max(all.start)),
         }
-    }
-}
-
-impl From<LogError> for Failure {
-    fn from(error: LogError) -> Self {
-        Self::runtime(error.code(), &error)
-    }
-}
-
-impl From<ConsumeError> for Failure {
-    fn from(error: ConsumeError) -> Self {
-        let is_lost = matches!(
-            &error,
-            ConsumeError::Partition {
-                cause: LogError::OffsetOutOfRange { .. } | LogError::Truncated { .. },
-                ..
-            }
-        );
-        let remedy = if is_lost {
-            ", with `--out-of-range earliest` or `rivven-node group reset`"
-        } else {
-            ""
-        };
-        Self::runtime(error.code(), format!("{error}{remedy}"))
     }
 }
 

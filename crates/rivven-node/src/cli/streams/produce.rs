@@ -6,11 +6,12 @@ mod progress;
 mod resume;
 mod rounds;
 
-use std::{collections::VecDeque, io};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use rivven_cluster::Outcome;
 use rivven_log::{Appended, LogClient, LogError, Producer, Receipt};
+use rivven_types::codes;
 
 pub(crate) use self::args::{ProduceArgs, separator};
 use self::resume::{Point, Resume};
@@ -120,15 +121,14 @@ impl Run {
         &mut self,
         producer: &Producer,
         args: &ProduceArgs,
-        text: io::Result<Bytes>,
+        text: Result<Bytes, Failure>,
     ) -> Result<(), Failure> {
         self.line += 1;
         let line = self.line;
         let before = self.point;
         let text = match text {
             Ok(text) => text,
-            Err(error) => {
-                let failure = Failure::usage("bad-record", error);
+            Err(failure) => {
                 self.failed = Some(Failed {
                     line,
                     before,
@@ -230,8 +230,9 @@ impl Run {
 }
 
 fn other_input() -> Failure {
-    let message = "the token of --resume is of another input or topic, so nothing was stored; give the same input from its beginning";
-    Failure::usage("bad-parameter", message)
+    let cause = "the token of --resume is of another input or topic, so nothing was stored";
+    let remedy = "give the same input from its beginning";
+    Failure::new(codes::BAD_PARAMETER, cause).with_remedy(remedy)
 }
 
 /// Waits for the result of the oldest record in `in_flight`, and then removes that record from the queue.
@@ -241,9 +242,7 @@ async fn first(in_flight: &mut VecDeque<Sent>) -> Option<(Sent, Result<Appended,
 }
 
 async fn submit(producer: &Producer, args: &ProduceArgs, line: Bytes) -> Result<Receipt, Failure> {
-    let (partition, record) = args
-        .record_of(line)
-        .map_err(|cause| Failure::usage("bad-record", cause))?;
+    let (partition, record) = args.record_of(line)?;
     let log = match partition {
         Some(partition) => producer.partition(partition).await?,
         None => producer.partition_for(&record).await?,

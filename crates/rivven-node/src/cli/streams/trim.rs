@@ -4,6 +4,7 @@ use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use rivven_consumer::StartAt;
 use rivven_log::{LogClient, LogError, PartitionLog};
+use rivven_types::codes;
 
 use super::place::{AT_ONCE, Place};
 use crate::cli::{
@@ -75,8 +76,8 @@ pub(crate) fn run(args: &TrimArgs, out: &mut Output) -> Result<(), Failure> {
             return Err(error.clone().into());
         }
         let numbers = joined(failures.iter().map(|failure| failure.partition), ", ");
-        let message = format!("{error}. The other partitions are trimmed; repeat the command for {numbers}");
-        return Err(Failure::runtime(error.code(), message));
+        let step = format!("the other partitions are trimmed, so repeat the command for {numbers}");
+        return Err(Failure::of(error).and_remedy(step));
     }
     if !out.json(&serde_json::json!({ "partitions": partitions, "is_plan": args.plan })) {
         let mut rows = table(["PARTITION", "DELETED", "START"]);
@@ -104,10 +105,10 @@ async fn trim(client: &LogClient, args: &TrimArgs) -> Result<Vec<Result<Trimmed,
         None => client.partitions(&args.topic).await?,
     };
     if logs.len() > 1 && matches!(args.before, Place::Offset(_)) {
-        return Err(Failure::usage(
-            "bad-parameter",
-            "each partition has offsets of its own; name one with --partition",
-        ));
+        return Err(
+            Failure::new(codes::BAD_PARAMETER, "each partition has offsets of its own")
+                .with_remedy("name one with --partition"),
+        );
     }
     let trim = async |log: PartitionLog| {
         let partition = log.partition();

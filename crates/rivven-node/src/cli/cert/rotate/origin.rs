@@ -2,6 +2,7 @@
 
 use rivven_admin::internal::MemberAuthoritiesBody;
 use rivven_transport::identity::Rotation;
+use rivven_types::codes;
 
 use super::survey::trusted;
 use crate::cli::failure::Failure;
@@ -20,18 +21,17 @@ pub(super) fn check(rotation: &Rotation, members: &[MemberAuthoritiesBody]) -> R
     let node = member.node;
     let dir = rotation.dir().display();
     if !rotation.names_cluster(&member.certificate) {
-        let message = format!(
-            "{dir} holds the authority of another cluster than that of node {node}; name the directory with this cluster's \
-             ca.key with --ca. Nothing was changed"
-        );
-        return Err(Failure::runtime("authority-of-other-cluster", message));
+        let cause = format!("{dir} holds the authority of another cluster than that of node {node}");
+        let remedy = "name the directory with this cluster's ca.key with --ca. Nothing was changed";
+        return Err(Failure::new(codes::AUTHORITY_OF_OTHER_CLUSTER, cause).with_remedy(remedy));
     }
-    let message = format!(
-        "node {node} trusts an authority that {dir} does not know, so another copy of this directory has begun to change the \
-         authority; run this command with that copy, and delete this one. If that copy is lost, first copy ca.pem and \
-         node.pem of every holder from here to its machine. Nothing was changed"
+    let cause = format!(
+        "node {node} trusts an authority that {dir} does not know, so another copy of this directory has begun to \
+         change the authority"
     );
-    Err(Failure::runtime("authority-changed-elsewhere", message))
+    let remedy = "run this command with that copy, and delete this one. If that copy is lost, first copy ca.pem and \
+                  node.pem of every holder from here to its machine. Nothing was changed";
+    Err(Failure::new(codes::AUTHORITY_CHANGED_ELSEWHERE, cause).with_remedy(remedy))
 }
 
 #[cfg(test)]

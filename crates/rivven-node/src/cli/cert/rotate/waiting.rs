@@ -10,7 +10,7 @@ use rivven_admin::internal::MemberAuthoritiesBody;
 use rivven_transport::identity::{
     CA_FILE, CA_KEY_FILE, CertificateRecord, Holder, OLD_CA_FILE, Rotation, RotationStage, Subject,
 };
-use rivven_types::internal::shell_option;
+use rivven_types::{codes, internal::shell_option};
 use serde::Serialize;
 
 use super::survey::{Survey, trusted};
@@ -169,7 +169,7 @@ fn member(
 /// State of a member that gave no answer but the error `code`, and what to do.
 fn silent(rotation: &Rotation, holder: &Holder, code: &str) -> (&'static str, String) {
     let copy = copy(rotation, holder);
-    if code == "unknown-method" {
+    if code == codes::UNKNOWN_METHOD {
         return ("is starting", "wait until it is ready".to_owned());
     }
     let remove = format!(

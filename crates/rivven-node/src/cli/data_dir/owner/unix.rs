@@ -11,6 +11,7 @@ use std::{
 
 use nix::unistd::{Gid, Uid, User, getegid, geteuid, setegid, seteuid};
 use rivven_cluster::ClusterConfig;
+use rivven_types::codes;
 use rustix::fs::{CWD, Dir, Mode, OFlags, openat};
 
 use crate::cli::failure::Failure;
@@ -85,9 +86,9 @@ pub(crate) fn become_owner(data_dir: &Path) -> Result<Option<RootFiles>, Failure
     };
     change().map_err(|error| {
         let path = data_dir.display();
-        let message =
-            format!("cannot continue as {owner}, who owns {path}: {error}; run the command as that user");
-        Failure::runtime("data-dir-not-writable", message)
+        let cause = format!("cannot continue as {owner}, who owns {path}: {error}");
+        let remedy = "run the command as that user";
+        Failure::new(codes::DATA_DIR_NOT_WRITABLE, cause).with_remedy(remedy)
     })
 }
 
@@ -181,9 +182,9 @@ impl Handover {
                 Some(_) | None => Ok(()),
             });
         given.map(|()| Some(owner.to_string())).map_err(|error| {
-            let message =
-                format!("cannot give the restored files to {owner}: {error}; do that with `chown -R`");
-            Failure::runtime("data-dir-not-writable", message)
+            let cause = format!("cannot give the restored files to {owner}: {error}");
+            let remedy = "do that with `chown -R`";
+            Failure::new(codes::DATA_DIR_NOT_WRITABLE, cause).with_remedy(remedy)
         })
     }
 }

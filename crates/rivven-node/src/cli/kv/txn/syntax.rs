@@ -4,8 +4,9 @@
 //! the key has quotes too: after a bare key they may belong to the value, as in JSON, so such a text is refused.
 
 use rivven_cluster::keys::{CompareTarget, Comparison, KeyRange, KvCompare, KvOp};
+use rivven_types::codes;
 
-use crate::cli::output::printable;
+use crate::cli::failure::Failure;
 
 /// Maximum number of keys that an operation `list` returns.
 const LIST_LIMIT: u32 = 1_000;
@@ -13,27 +14,51 @@ const LIST_LIMIT: u32 = 1_000;
 /// Number of characters of a wrong text that its error repeats.
 const MAX_REPEATED: usize = 80;
 
-const OPERATIONS: &str = "is not an operation; write \"put KEY VALUE\", \"delete KEY\", \"delete-prefix PREFIX\", \
-                          \"get KEY\" or \"list PREFIX\", with quotes around a key that has spaces";
-const CONDITIONS: &str = "is not a condition; write \"KEY exists\", \"KEY absent\", \"KEY = VALUE\", \"KEY != VALUE\" \
-                          or \"KEY at REVISION\", with quotes around a key that has spaces";
-const UNCLEAR_QUOTES: &str = "does not say whether the quotes belong to the value; to leave them out, put the key in \
-                              quotes too, as in \"KEY\" \"VALUE\", and to keep them, add --literal";
-const UNCLEAR_SPACES: &str = "does not say whether the spaces around the value belong to it; remove them, or put key and \
-                              value in quotes, as in \"KEY\" \"VALUE\", or add --literal to keep them";
-const UNCLEAR_LINES: &str = "does not say whether its further lines are operations or belong to the value; give each \
-                             operation as an argument of its own, or add --literal for one value";
-const BAD_QUOTES: &str = "has a quote that is not closed, or text right after it; write \\\" for a quote within quotes, or \
-                          add --literal if the quotes belong to the key or value";
-const BAD_ESCAPE: &str = "has an unknown escape; write \\\\, \\\", \\n, \\r or \\t, or use single quotes, within which a \
-                          backslash has no meaning";
-const ESCAPED_SPACE: &str = "has a backslash before a space; put a key with spaces in quotes, or add --literal if the key \
-                             ends with a backslash";
-const LOOKALIKE: &str = "has a typographic quote, or an unusual space in its key; type a plain one, or add --literal if it \
-                         is meant";
+const OPERATIONS: Wrong = Wrong {
+    cause: "is not an operation",
+    remedy: "write \"put KEY VALUE\", \"delete KEY\", \"delete-prefix PREFIX\", \"get KEY\" or \"list PREFIX\", with \
+             quotes around a key that has spaces",
+};
+const CONDITIONS: Wrong = Wrong {
+    cause: "is not a condition",
+    remedy: "write \"KEY exists\", \"KEY absent\", \"KEY = VALUE\", \"KEY != VALUE\" or \"KEY at REVISION\", with \
+             quotes around a key that has spaces",
+};
+const UNCLEAR_QUOTES: Wrong = Wrong {
+    cause: "does not say whether the quotes belong to the value",
+    remedy: "to leave them out, put the key in quotes too, as in \"KEY\" \"VALUE\", and to keep them, add --literal",
+};
+const UNCLEAR_SPACES: Wrong = Wrong {
+    cause: "does not say whether the spaces around the value belong to it",
+    remedy: "remove them, or put key and value in quotes, as in \"KEY\" \"VALUE\", or add --literal to keep them",
+};
+const UNCLEAR_LINES: Wrong = Wrong {
+    cause: "does not say whether its further lines are operations or belong to the value",
+    remedy: "give each operation as an argument of its own, or add --literal for one value",
+};
+const BAD_QUOTES: Wrong = Wrong {
+    cause: "has a quote that is not closed, or text right after it",
+    remedy: "write \\\" for a quote within quotes, or add --literal if the quotes belong to the key or value",
+};
+const BAD_ESCAPE: Wrong = Wrong {
+    cause: "has an unknown escape",
+    remedy: "write \\\\, \\\", \\n, \\r or \\t, or use single quotes, within which a backslash has no meaning",
+};
+const ESCAPED_SPACE: Wrong = Wrong {
+    cause: "has a backslash before a space",
+    remedy: "put a key with spaces in quotes, or add --literal if the key ends with a backslash",
+};
+const LOOKALIKE: Wrong = Wrong {
+    cause: "has a typographic quote, or an unusual space in its key",
+    remedy: "type a plain one, or add --literal if it is meant",
+};
 
-/// Cause and remedy, which follow the text in a message.
-type Wrong = &'static str;
+/// Fault of a text. In an error, the cause follows that text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Wrong {
+    cause: &'static str,
+    remedy: &'static str,
+}
 
 /// Meaning of quotes and spaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +79,7 @@ struct Key<'a> {
 
 impl Syntax {
     /// Parses one operation per line. Skips empty lines, and comments that begin with `#`.
-    pub(super) fn lines(self, text: &str) -> Result<Vec<KvOp>, String> {
+    pub(super) fn lines(self, text: &str) -> Result<Vec<KvOp>, Failure> {
         // Files that were concatenated have a byte-order mark each.
         let lines = text
             .lines()
@@ -64,20 +89,20 @@ impl Syntax {
             .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
             .map(|(number, line)| {
                 let parsed = self.parse_operation(line, true);
-                parsed.map_err(|wrong| format!("line {number}: {}", message(line, wrong)))
+                parsed.map_err(|wrong| failure(line, wrong).after(&format!("line {number}: ")))
             })
             .collect()
     }
 
     /// Parses an operation, such as `put KEY VALUE`.
-    pub(super) fn operation(self, text: &str) -> Result<KvOp, String> {
+    pub(super) fn operation(self, text: &str) -> Result<KvOp, Failure> {
         self.parse_operation(text, false)
-            .map_err(|wrong| message(text, wrong))
+            .map_err(|wrong| failure(text, wrong))
     }
 
     /// Parses a condition, such as `KEY = VALUE`.
-    pub(super) fn condition(self, text: &str) -> Result<KvCompare, String> {
-        self.parse_condition(text).map_err(|wrong| message(text, wrong))
+    pub(super) fn condition(self, text: &str) -> Result<KvCompare, Failure> {
+        self.parse_condition(text).map_err(|wrong| failure(text, wrong))
     }
 
     fn parse_operation(self, text: &str, is_line: bool) -> Result<KvOp, Wrong> {
@@ -216,11 +241,11 @@ fn unquote(text: &str) -> Result<(String, &str), Wrong> {
     }
 }
 
-fn message(text: &str, wrong: Wrong) -> String {
+fn failure(text: &str, wrong: Wrong) -> Failure {
     let begin: String = text.chars().take(MAX_REPEATED).collect();
     let rest = if begin.len() < text.len() { "…" } else { "" };
-    // The first "; " of a message ends its cause.
-    format!("`{}{rest}` {wrong}", printable(&begin).replace("; ", ";\u{a0}"))
+    let cause = format!("`{begin}{rest}` {}", wrong.cause);
+    Failure::new(codes::BAD_OPERATION, cause).with_remedy(wrong.remedy)
 }
 
 #[cfg(test)]
@@ -273,7 +298,7 @@ mod tests {
         let lines = Syntax::Quoted.lines("# two keys\n\n put a 1\n\u{feff}get b\n");
         assert_eq!(lines, Ok(vec![KvOp::put("a", "1"), KvOp::get("b")]));
         let wrong = Syntax::Quoted.lines("get a\n\nput a 1 \n").unwrap_err();
-        assert!(wrong.starts_with("line 3: `put a 1 ` does not say"), "{wrong}");
+        assert_eq!(wrong, failure("put a 1 ", UNCLEAR_SPACES).after("line 3: "));
     }
 
     #[test]

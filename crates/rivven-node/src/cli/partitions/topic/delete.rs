@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use rivven_admin::internal::{TopicOffsetsBody, ops};
+use rivven_types::codes;
 
 use crate::cli::{
     args::{
@@ -60,7 +61,7 @@ fn require_confirmation(name: &str, change: &ChangeArgs) -> Result<(), Failure> 
     let content = change.ask(async |client| match client.send(request).await {
         Ok(topic) => Ok(content(&topic)),
         // If the topic does not exist, do not ask for confirmation. The delete request will report the unknown topic.
-        Err(error) if error.code() == "unknown-topic" => Ok(None),
+        Err(error) if error.code() == codes::UNKNOWN_TOPIC => Ok(None),
 
         Err(error) => Err(error),
     })?;
@@ -71,8 +72,8 @@ fn require_confirmation(name: &str, change: &ChangeArgs) -> Result<(), Failure> 
     if is_confirmed(name, None, &question)? {
         return Ok(());
     }
-    let message = format!("topic {name} {content}, and nothing was deleted; type its name, or give --yes");
-    Err(Failure::usage("not-confirmed", message))
+    let cause = format!("topic {name} {content}, and nothing was deleted");
+    Err(Failure::new(codes::NOT_CONFIRMED, cause).with_remedy("type its name, or give --yes"))
 }
 
 /// Describes the records that a deletion would lose. Returns `None` if the topic certainly has no records.

@@ -2,11 +2,12 @@
 
 use comfy_table::Table;
 use rivven_admin::internal::{TopicGroupBody, TopicOffsetsBody, ops};
+use rivven_types::internal::size;
 
 use crate::cli::{
     args::AskArgs,
     failure::Failure,
-    output::{Output, counted, joined, or_dash, sizes::size, table},
+    output::{Output, counted, joined, or_dash, table},
 };
 
 pub(super) fn run(name: &str, ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {

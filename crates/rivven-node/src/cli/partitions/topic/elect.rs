@@ -5,6 +5,7 @@ use std::{cmp::Reverse, collections::BTreeSet};
 use clap::Args;
 use rivven_admin::internal::{PartitionBody, PositionBody, ops};
 use rivven_cluster::{NodeId, advice::shell_quoted, lifecycle::BackupKind};
+use rivven_types::codes;
 use serde::Serialize;
 
 use crate::{
@@ -131,7 +132,7 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
                 if is_replica
                     && elected
                         .as_ref()
-                        .is_err_and(|error| error.code() == "illegal-change")
+                        .is_err_and(|error| error.code() == codes::ILLEGAL_CHANGE)
                 {
                     failed = Some((node, format!("{topic}/{partition}")));
                 }
@@ -157,18 +158,17 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
         ));
     }
     if let Some((node, partition)) = failed {
-        let message = format!(
-            "the replica of {partition} on node {node} has failed, and may have the most data; repair it as `rivven-node \
-             status` says, or restart node {node}, and elect again"
-        );
-        return Err(Failure::runtime("illegal-change", message));
+        let cause =
+            format!("the replica of {partition} on node {node} has failed, and may have the most data");
+        let remedy =
+            format!("repair it as `rivven-node status` says, or restart node {node}, and elect again");
+        return Err(Failure::new(codes::ILLEGAL_CHANGE, cause).with_remedy(remedy));
     }
     result?;
     if let (Some(number), 0) = (args.partition, found) {
-        let message = format!(
-            "the topic has no partition {number}; `rivven-node topic list NAME` shows its partitions"
-        );
-        return Err(Failure::runtime("unknown-partition", message));
+        let cause = format!("the topic has no partition {number}");
+        let remedy = "`rivven-node topic list NAME` shows its partitions";
+        return Err(Failure::new(codes::UNKNOWN_PARTITION, cause).with_remedy(remedy));
     }
     conclude(&elections, args.plan, lacks_stores, out)
 }
@@ -189,20 +189,20 @@ fn conclude(
         0 if is_plan => out.line("nothing was changed; leave out --plan to do it"),
         0 => {}
         _ if lacks_stores => {
-            let message = "no replica of any partition has data; if a volume is not mounted or a path is wrong, restart \
-                           the nodes with their storage. If you have a backup, run `rivven-node backup restore DIR`, or \
-                           `rivven-node records restore DIR --fill`, before anything is appended. If the data is gone \
-                           for good, or none was written, add --accept-loss";
-            return Err(Failure::runtime("no-replica-to-elect", message));
+            let cause = "no replica of any partition has data";
+            let remedy = "if a volume is not mounted or a path is wrong, restart the nodes with their storage. If \
+                          you have a backup, run `rivven-node backup restore DIR`, or `rivven-node records restore \
+                          DIR --fill`, before anything is appended. If the data is gone for good, or none was \
+                          written, add --accept-loss";
+            return Err(Failure::new(codes::NO_REPLICA_TO_ELECT, cause).with_remedy(remedy));
         }
         left => {
-            let message = format!(
-                "no running replica of {left} of the partitions was in sync and says where its data ends; \
-                 start the nodes that `rivven-node topic list \
-                 NAME` shows in sync, or add --accept-loss, or name a replica with --node; either loses the records that \
-                 the elected replica lacks"
+            let cause = format!(
+                "no running replica of {left} of the partitions was in sync and says where its data ends"
             );
-            return Err(Failure::runtime("no-replica-to-elect", message));
+            let remedy = "start the nodes that `rivven-node topic list NAME` shows in sync, or add --accept-loss, or \
+                          name a replica with --node; either loses the records that the elected replica lacks";
+            return Err(Failure::new(codes::NO_REPLICA_TO_ELECT, cause).with_remedy(remedy));
         }
     }
     Ok(())

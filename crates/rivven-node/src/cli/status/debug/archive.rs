@@ -5,6 +5,7 @@ use std::{
     path::Path,
 };
 
+use rivven_types::codes;
 use tar::{Builder, EntryType, Header};
 
 use crate::cli::failure::{Failure, not_written};
@@ -46,6 +47,6 @@ pub(super) fn save(bytes: &[u8], target: &Path) -> Result<(), Failure> {
 
 /// Builds the failure which reports that `file` already exists.
 pub(super) fn exists(file: &Path) -> Failure {
-    let message = format!("{} exists; choose another name with --out", file.display());
-    Failure::usage("file-exists", message)
+    let cause = format!("{} exists", file.display());
+    Failure::new(codes::FILE_EXISTS, cause).with_remedy("choose another name with --out")
 }

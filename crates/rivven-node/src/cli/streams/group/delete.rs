@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser};
 use rivven_admin::internal::ops;
-use rivven_types::internal::shell_option;
+use rivven_types::{codes, internal::shell_option};
 use serde::Serialize;
 
 use crate::cli::{
@@ -129,7 +129,7 @@ impl DeleteArgs {
                 loop {
                     let page = match client.send(request.clone()).await {
                         // The group has disappeared since the plan was made, so there is nothing to delete.
-                        Err(error) if !is_plan && error.code() == "unknown-group" => break,
+                        Err(error) if !is_plan && error.code() == codes::UNKNOWN_GROUP => break,
                         page => page?,
                     };
                     outcome.deleted.extend(page.deleted);
@@ -160,11 +160,9 @@ impl DeleteArgs {
             .topic
             .as_ref()
             .map_or_else(|| "are running".to_owned(), |topic| format!("read {topic}"));
-        let message = format!(
-            "members of {} {activity}; stop them, and wait until their sessions have ended",
-            some_of(&outcome.in_use)
-        );
-        Err(Failure::runtime("group-not-empty", message))
+        let cause = format!("members of {} {activity}", some_of(&outcome.in_use));
+        let remedy = "stop them, and wait until their sessions have ended";
+        Err(Failure::new(codes::GROUP_NOT_EMPTY, cause).with_remedy(remedy))
     }
 
     fn require_confirmation(&self, plan: &Outcome) -> Result<(), Failure> {
@@ -178,8 +176,9 @@ impl DeleteArgs {
         if !self.names.is_empty() || is_confirmed(word, self.confirm.as_deref(), &question)? {
             return Ok(());
         }
-        let message = format!("{effect}; confirm with {}", shell_option("--confirm", word));
-        Err(Failure::usage("not-confirmed", message))
+        let cause = format!("{effect}");
+        let remedy = format!("confirm with {}", shell_option("--confirm", word));
+        Err(Failure::new(codes::NOT_CONFIRMED, cause).with_remedy(remedy))
     }
 
     fn extent(&self, outcome: &Outcome) -> String {

@@ -10,7 +10,7 @@ use rivven_log::NewRecord;
 use tokio::sync::mpsc;
 
 use super::{
-    input::{Lines, check_file, read_file},
+    input::{Lines, bad_record, check_file, read_file},
     resume::Resume,
 };
 use crate::cli::{failure::Failure, kv::connection::ConnectArgs};
@@ -20,7 +20,7 @@ const MAX_LINES: usize = 64;
 
 /// Channel that delivers the items of the input: its lines, its delimited parts, or whole files. An error is always the
 /// last item.
-pub(super) type Texts = mpsc::Receiver<io::Result<Bytes>>;
+pub(super) type Texts = mpsc::Receiver<Result<Bytes, Failure>>;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ProduceArgs {
@@ -76,12 +76,8 @@ impl ProduceArgs {
     /// Checks all input files, so that a wrong name is found before the first record is stored.
     pub(super) fn check_files(&self) -> Result<(), Failure> {
         self.files.iter().try_for_each(|path| {
-            check_file(path).map_err(|error| {
-                Failure::usage("bad-record", error).after(&format!(
-                    "nothing was stored, because of file {}: ",
-                    path.display()
-                ))
-            })
+            let context = format!("nothing was stored, because of file {}: ", path.display());
+            check_file(path).map_err(|failure| failure.after(&context))
         })
     }
 
@@ -130,17 +126,18 @@ impl ProduceArgs {
     }
 
     /// Converts one item of the input to a record. Also returns the record's partition, if the user has chosen one.
-    pub(super) fn record_of(&self, mut line: Bytes) -> Result<(Option<u32>, NewRecord), String> {
+    pub(super) fn record_of(&self, mut line: Bytes) -> Result<(Option<u32>, NewRecord), Failure> {
         let (partition, mut record) = if self.json {
             // Files that were concatenated have a byte-order mark each.
             let (json, is_malformed) = UTF_8.decode_with_bom_removal(&line);
             if is_malformed {
-                return Err("it is not UTF-8; save the input as UTF-8".to_owned());
+                return Err(bad_record("it is not UTF-8").with_remedy("save the input as UTF-8"));
             }
             let body: RecordBody = serde_json::from_str(&json).map_err(|error| {
-                format!("it is no record: {error}; write {{\"key\":\"ann\",\"value\":\"pizza\"}}")
+                bad_record(format!("it is no record: {error}"))
+                    .with_remedy(r#"write {"key":"ann","value":"pizza"}"#)
             })?;
-            (body.partition, body.into_record()?)
+            (body.partition, body.into_record().map_err(bad_record)?)
         } else {
             let key = self.key_separator.as_ref().and_then(|separator| {
                 let at = line
@@ -161,7 +158,7 @@ impl ProduceArgs {
     }
 
     /// Sends the text of each record, until the input ends or fails, or the receiver is dropped.
-    fn read_input(&self, sender: &mpsc::Sender<io::Result<Bytes>>) -> io::Result<()> {
+    fn read_input(&self, sender: &mpsc::Sender<Result<Bytes, Failure>>) -> Result<(), Failure> {
         let texts: Box<dyn Iterator<Item = _>> = match self.files.is_empty() {
             true => Box::new(Lines::new(
                 io::stdin().lock(),

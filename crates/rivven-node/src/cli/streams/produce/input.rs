@@ -1,6 +1,7 @@
 //! Splits the input of `produce` into the texts of its records.
 
 use std::{
+    fmt::Display,
     fs::File,
     io::{self, BufRead, BufReader, Read},
     path::Path,
@@ -9,6 +10,9 @@ use std::{
 use bytes::Bytes;
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use rivven_log::MAX_RECORD_BYTES;
+use rivven_types::codes;
+
+use crate::cli::failure::Failure;
 
 /// Maximum length of an input line. It exceeds the limit of a record, because JSON needs up to six bytes to encode one
 /// byte.
@@ -16,8 +20,8 @@ const MAX_LINE_BYTES: usize = 7 * MAX_RECORD_BYTES;
 
 /// Checks that [`read_file`] can read `path`. If `path` is a pipe, it is not opened, because closing the pipe after the
 /// check would terminate the process that writes to it.
-pub(super) fn check_file(path: &Path) -> io::Result<()> {
-    let advised = |error: io::Error| io::Error::other(format!("{error}; name files that you can read"));
+pub(super) fn check_file(path: &Path) -> Result<(), Failure> {
+    let advised = |error: io::Error| bad_record(error).with_remedy("name files that you can read");
     match path.metadata().map_err(advised)? {
         found if found.is_dir() => Err(advised(io::ErrorKind::IsADirectory.into())),
         found if found.len() > MAX_RECORD_BYTES as u64 => Err(too_long()),
@@ -27,12 +31,12 @@ pub(super) fn check_file(path: &Path) -> io::Result<()> {
 }
 
 /// Reads a whole file as the content of one record.
-pub(super) fn read_file(path: &Path) -> io::Result<Bytes> {
+pub(super) fn read_file(path: &Path) -> Result<Bytes, Failure> {
     let mut content = Vec::new();
-    match File::open(path)?
-        .take(MAX_RECORD_BYTES as u64 + 1)
-        .read_to_end(&mut content)?
-    {
+    let mut file = File::open(path)
+        .map_err(bad_record)?
+        .take(MAX_RECORD_BYTES as u64 + 1);
+    match file.read_to_end(&mut content).map_err(bad_record)? {
         ..=MAX_RECORD_BYTES => Ok(content.into()),
         _ => Err(too_long()),
     }
@@ -53,9 +57,9 @@ impl<'a> Lines<'a> {
         mut input: impl BufRead + 'a,
         delimiter: Option<&str>,
         is_raw: bool,
-    ) -> io::Result<Self> {
+    ) -> Result<Self, Failure> {
         // The decoder waits for three bytes, so it would hold back a first line such as `a`. Only these bytes begin a mark.
-        let first_byte = input.fill_buf()?.first().copied();
+        let first_byte = input.fill_buf().map_err(bad_record)?.first().copied();
         let input: Box<dyn BufRead + 'a> = match first_byte {
             // A terminal reports the end of its input only once.
             None => Box::new(io::empty()),
@@ -74,12 +78,12 @@ impl<'a> Lines<'a> {
         })
     }
 
-    fn read(&mut self) -> io::Result<Option<Bytes>> {
+    fn read(&mut self) -> Result<Option<Bytes>, Failure> {
         let delimiter = self.delimiter.as_deref().unwrap_or(b"\n");
         let last_byte = delimiter.last().copied().unwrap_or_default();
         let mut line = Vec::new();
         let mut limited = self.input.by_ref().take(MAX_LINE_BYTES as u64);
-        while limited.read_until(last_byte, &mut line)? > 0 {
+        while limited.read_until(last_byte, &mut line).map_err(bad_record)? > 0 {
             if line.ends_with(delimiter) {
                 line.truncate(line.len() - delimiter.len());
                 line.pop_if(|end| *end == b'\r' && self.delimiter.is_none());
@@ -96,7 +100,7 @@ impl<'a> Lines<'a> {
     }
 
     /// Refuses a converted line that was not valid text. The decoder marks invalid UTF-16 with a replacement character.
-    fn checked(&self, line: Vec<u8>) -> io::Result<Bytes> {
+    fn checked(&self, line: Vec<u8>) -> Result<Bytes, Failure> {
         let is_garbled = |text: &str| text.contains([char::REPLACEMENT_CHARACTER, '\0']);
         if self.is_converted && str::from_utf8(&line).is_ok_and(is_garbled) {
             return Err(not_text());
@@ -106,30 +110,32 @@ impl<'a> Lines<'a> {
 }
 
 impl Iterator for Lines<'_> {
-    type Item = io::Result<Bytes>;
+    type Item = Result<Bytes, Failure>;
 
     fn next(&mut self) -> Option<Self::Item> {
         self.read().transpose()
     }
 }
 
-fn too_long() -> io::Error {
-    io::Error::other(format!(
-        "it is too long; a record has at most {MAX_RECORD_BYTES} bytes"
-    ))
+/// Failure of an item of the input.
+pub(super) fn bad_record(cause: impl Display) -> Failure {
+    Failure::new(codes::BAD_RECORD, cause)
 }
 
-fn not_text() -> io::Error {
-    io::Error::other(
-        "the input begins as UTF-16, but is not valid text; save it as UTF-8, or store its bytes with --raw",
-    )
+fn too_long() -> Failure {
+    bad_record("it is too long").with_remedy(format!("a record has at most {MAX_RECORD_BYTES} bytes"))
+}
+
+fn not_text() -> Failure {
+    let remedy = "save it as UTF-8, or store its bytes with --raw";
+    bad_record("the input begins as UTF-16, but is not valid text").with_remedy(remedy)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn lines(input: impl BufRead, delimiter: Option<&str>, is_raw: bool) -> io::Result<Vec<Bytes>> {
+    fn lines(input: impl BufRead, delimiter: Option<&str>, is_raw: bool) -> Result<Vec<Bytes>, Failure> {
         Lines::new(input, delimiter, is_raw)?.collect()
     }
 

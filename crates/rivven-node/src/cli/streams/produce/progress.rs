@@ -10,6 +10,7 @@ use std::{
 
 use rivven_cluster::{TopicId, disk};
 use rivven_log::Sequence;
+use rivven_types::codes;
 use serde::{Deserialize, Serialize};
 
 use super::resume::Point;
@@ -65,7 +66,7 @@ impl ProgressFile {
     pub(super) fn lock(path: &Path) -> Result<Self, Failure> {
         // Refuse devices and links, because a write would replace them with a regular file.
         if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
-            return Err(failure(path, "is no regular file; name one, or a new one"));
+            return Err(failure(path, "is no regular file").with_remedy("name one, or a new one"));
         }
         let mut lock_path = path.as_os_str().to_owned();
         lock_path.push(".lock");
@@ -75,10 +76,9 @@ impl ProgressFile {
                 path: path.to_owned(),
                 _lock: lock,
             }),
-            Err(TryLockError::WouldBlock) => Err(failure(
-                path,
-                "is in use by another `produce`; wait until that has ended",
-            )),
+            Err(TryLockError::WouldBlock) => {
+                Err(failure(path, "is in use by another `produce`").with_remedy("wait until that has ended"))
+            }
             Err(TryLockError::Error(error)) => Err(unusable(path, error)),
         }
     }
@@ -93,10 +93,8 @@ impl ProgressFile {
         match serde_json::from_slice(&bytes) {
             Ok(Versioned::First(progress)) if progress.partitions > 0 => Ok(Some(progress)),
             _ if bytes.is_empty() => Ok(None),
-            _ => Err(failure(
-                &self.path,
-                "has no progress of `produce` in it; name a new file for a new import",
-            )),
+            _ => Err(failure(&self.path, "has no progress of `produce` in it")
+                .with_remedy("name a new file for a new import")),
         }
     }
 
@@ -108,39 +106,36 @@ impl ProgressFile {
     }
 
     pub(super) fn of_lost_records(&self, partition: u32, end: u64) -> Failure {
-        let text = format!(
-            "says that partition {partition} has records of this import up to offset {}, but the topic has lost some, as in a \
-             restore from an older backup; find the missing ones with `consume`, and import them with a new file",
+        let cause = format!(
+            "says that partition {partition} has records of this import up to offset {}, but the topic has lost some, as in \
+             a restore from an older backup",
             end.saturating_sub(1)
         );
-        failure(&self.path, &text)
+        failure(&self.path, &cause)
+            .with_remedy("find the missing ones with `consume`, and import them with a new file")
     }
 
     pub(super) fn of_other_import(&self, progress: &Progress) -> Failure {
-        let mut text = "is of another input, other options or another topic, so nothing was stored; repeat the first command \
-                        with its whole input, or name a new file for a new import"
-            .to_owned();
+        let cause = "is of another input, other options or another topic, so nothing was stored";
+        let mut remedy =
+            "repeat the first command with its whole input, or name a new file for a new import".to_owned();
         if progress.pending.is_empty() {
-            text = format!(
-                "{text}. If the first input ended within a line, its {} records are stored, the last one cut: import the \
-                 rest with a new file",
+            remedy += &format!(
+                ". If the first input ended within a line, its {} records are stored, the last one cut: import the rest \
+                 with a new file",
                 progress.end.records
             );
         }
-        failure(&self.path, &text)
+        failure(&self.path, cause).with_remedy(remedy)
     }
 }
 
 fn unusable(path: &Path, error: impl Display) -> Failure {
-    failure(
-        path,
-        &format!("cannot be used: {error}; it needs a directory that you can write, with free space"),
-    )
+    let remedy = "it needs a directory that you can write, with free space";
+    failure(path, &format!("cannot be used: {error}")).with_remedy(remedy)
 }
 
-fn failure(path: &Path, text: &str) -> Failure {
-    Failure::runtime(
-        "bad-progress-file",
-        format!("the file {} of --progress {text}", path.display()),
-    )
+fn failure(path: &Path, cause: &str) -> Failure {
+    let cause = format!("the file {} of --progress {cause}", path.display());
+    Failure::new(codes::BAD_PROGRESS_FILE, cause)
 }

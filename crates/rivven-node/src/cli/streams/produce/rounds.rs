@@ -20,6 +20,7 @@ use rivven_cluster::{
     transport::random_bytes,
 };
 use rivven_log::{LogError, MAX_RECORD_BYTES, NewRecord, Producer, Sequence};
+use rivven_types::codes;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
@@ -136,13 +137,14 @@ impl Import<'_> {
         self.require_earlier_records().await?;
         let errors = self.send(&mut round).await?;
         if let Some((partition, _)) = errors.iter().find(|(_, error)| is_forgotten(error)) {
-            let message = format!(
-                "partition {partition} no longer knows whether it has its records from {} to {}; look for them with \
-                 `consume`, and import what is missing with a new file for --progress",
+            let cause = format!(
+                "partition {partition} no longer knows whether it has its records from {} to {}",
                 self.args.place_of(round.first_line),
                 self.args.place_of(self.line)
             );
-            return Err(Failure::runtime("unknown-outcome", message));
+            let remedy =
+                "look for them with `consume`, and import what is missing with a new file for --progress";
+            return Err(Failure::new(codes::UNKNOWN_OUTCOME, cause).with_remedy(remedy));
         }
         self.require_stored(&round, errors)?;
         let _ = writeln!(
@@ -192,8 +194,7 @@ impl Import<'_> {
         let mut next = Some(first);
         while let Some(text) = next {
             let parsed = self.args.record_of(text.clone());
-            let (partition, record) =
-                parsed.map_err(|cause| self.at_line(Failure::usage("bad-record", cause)))?;
+            let (partition, record) = parsed.map_err(|failure| self.at_line(failure))?;
             if let Some(partition) = partition.filter(|chosen| *chosen >= round.progress.partitions) {
                 let found = self.producer.partition(partition).await;
                 found.map_err(|error| self.at_line(error.into()))?;
@@ -324,7 +325,7 @@ impl Import<'_> {
         }
         while let Some(text) = self.texts.recv().await {
             self.line += 1;
-            let text = text.map_err(|error| self.at_line(Failure::usage("bad-record", error)))?;
+            let text = text.map_err(|failure| self.at_line(failure))?;
             if !self.args.is_blank(&text) {
                 return Ok(Some(text));
             }
@@ -335,9 +336,9 @@ impl Import<'_> {
     fn require_stored(&self, round: &Round, errors: BTreeMap<u32, LogError>) -> Result<(), Failure> {
         let failure = match errors.into_values().next() {
             None => return Ok(()),
-            // Show only the cause of this error, not its full message. The full message advises the user to accept
-            // duplicates. That advice is wrong here, because `--progress` prevents duplicates.
-            Some(LogError::Unknown { cause }) => Failure::runtime("unknown-outcome", cause),
+            // The remedy of this error advises to accept duplicates, which `--progress` prevents.
+            Some(LogError::Unknown { cause }) => Failure::new(codes::UNKNOWN_OUTCOME, cause)
+                .with_remedy("repeat the command, which stores no record twice"),
             Some(error) => error.into(),
         };
         Err(self.stopped_at(round.first_line, failure))

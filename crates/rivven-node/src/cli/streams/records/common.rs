@@ -15,8 +15,9 @@ use rivven_admin::internal::ops;
 use rivven_backup::{Archive, ArchiveError, Backups, Progress, SavedTopic, Selection, TopicInfo};
 use rivven_cluster::{
     Client,
-    identity::{Authorities, NodeIdentity, date_text},
+    identity::{NodeIdentity, date_text},
 };
+use rivven_types::internal::size;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -24,7 +25,7 @@ use crate::{
         args::ChangeArgs,
         failure::Failure,
         kv::connection::{ConnectArgs, connect_with},
-        output::{Output, printable, sizes::size, table},
+        output::{Output, printable, table},
         run::dev,
         runtime::block_on,
     },
@@ -58,18 +59,6 @@ pub(crate) fn open(path: &Path, selection: &Selection) -> Result<Archive, Archiv
         cause,
     })?;
     Archive::read(Box::new(file), path, selection)
-}
-
-/// Returns an error for each damaged file of a directory, and with `authorities` for each backup of unproven origin.
-pub(crate) fn verify_dir(
-    dir: &Path,
-    authorities: Option<&Authorities>,
-    progress: &Progress,
-) -> Result<Vec<ArchiveError>, ArchiveError> {
-    match authorities {
-        Some(authorities) => rivven_backup::verify_from(dir, authorities, progress),
-        None => rivven_backup::verify(dir, progress),
-    }
 }
 
 /// Connections to the cluster: an admin client for the topics, and a client for their records.
@@ -173,7 +162,7 @@ pub(crate) fn fail_with_any(mut errors: Vec<ArchiveError>, advice: &str) -> Resu
         return Ok(());
     };
     errors.iter().for_each(|error| remark(&error.to_string()));
-    Err(Failure::runtime(last.code(), format!("{last}. {advice}")))
+    Err(Failure::from(last).and_remedy(advice))
 }
 
 /// Row for one topic in the output of a backup command.
@@ -210,10 +199,4 @@ pub(crate) fn show_topics(topics: &[TopicRow], out: &mut Output) {
         ]);
     }
     out.table(rows);
-}
-
-impl From<ArchiveError> for Failure {
-    fn from(error: ArchiveError) -> Self {
-        Self::runtime(error.code(), &error)
-    }
 }

@@ -3,15 +3,12 @@
 use std::path::Path;
 
 use rivven_backup::Selection;
+use rivven_types::internal::size;
 use serde::Serialize;
 use serde_json::json;
 
-use super::common::{TopicRow, fail_with_any, is_stream, open, show_topics, verify_dir, with_progress};
-use crate::cli::{
-    args::origin::OriginArgs,
-    failure::Failure,
-    output::{Output, sizes::size},
-};
+use super::common::{TopicRow, fail_with_any, is_stream, open, show_topics, with_progress};
+use crate::cli::{args::origin::OriginArgs, failure::Failure, output::Output};
 
 #[derive(Serialize)]
 struct ListedBackup {
@@ -69,11 +66,11 @@ pub(super) fn verify(path: &Path, origin: &OriginArgs, out: &mut Output) -> Resu
     selection.authorities = origin.authorities()?;
     let (damage, read) = with_progress("verified", |progress| match is_stream(path) {
         true => open(path, &selection)?.verify(progress).map(|()| Vec::new()),
-        false => verify_dir(path, selection.authorities.as_ref(), progress),
+        false => rivven_backup::verify(path, selection.authorities.as_ref(), progress),
     });
     fail_with_any(
         damage?,
-        "The next backups copy again what the cluster still has of these records",
+        "the next backups copy again what the cluster still has of these records",
     )?;
     let is_proven = selection.authorities.is_some();
     let origin = if is_proven { "; the origin is proven" } else { "" };

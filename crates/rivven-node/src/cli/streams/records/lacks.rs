@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use rivven_backup::{Archive, Omission, Selection};
 use rivven_cluster::{advice::shell_quoted, identity::date_text};
+use rivven_types::codes;
 
 use super::common::{is_standard, open, remark};
 use crate::cli::failure::Failure;
@@ -56,9 +57,9 @@ impl Comparison<'_> {
     pub(super) fn require_records_before_time(&self) -> Result<(), Failure> {
         let has_records = self.archive.topics().iter().any(|topic| topic.records() > 0);
         if has_records && self.is_all_too_late(self.selection) {
-            let message = "the chosen backup has no record from before --until; choose a later time, or an earlier backup with \
-                           --backup N";
-            return Err(Failure::runtime("nothing-to-restore", message));
+            let cause = "the chosen backup has no record from before --until";
+            let remedy = "choose a later time, or an earlier backup with --backup N";
+            return Err(Failure::new(codes::NOTHING_TO_RESTORE, cause).with_remedy(remedy));
         }
         Ok(())
     }
@@ -86,9 +87,8 @@ impl Comparison<'_> {
             1 => format!("add {option}, or another number of `backup list`"),
             _ => format!("name that topic and add {option}, then restore the others with --skip-existing"),
         };
-        let message =
-            format!("the chosen backup has no records of {name}{time}, but backup {number} has; {advice}");
-        Err(Failure::runtime("backup-not-found", message))
+        let cause = format!("the chosen backup has no records of {name}{time}, but backup {number} has");
+        Err(Failure::new(codes::BACKUP_NOT_FOUND, cause).with_remedy(advice))
     }
 
     /// Whether `--until` leaves out all records of `selection`.

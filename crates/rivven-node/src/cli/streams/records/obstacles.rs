@@ -10,12 +10,13 @@ use rivven_cluster::{
     topics::{Settings, TopicName},
 };
 use rivven_group::Groups;
+use rivven_types::{codes, internal::size};
 
 use super::{
     common::{Session, remark},
     target::{Action, Target},
 };
-use crate::cli::{failure::Failure, output::sizes::size};
+use crate::cli::failure::Failure;
 
 pub(super) const RETENTION_TIME: &str = "retention-time";
 const RETENTION_SIZE: &str = "retention-size";
@@ -63,7 +64,8 @@ pub(super) async fn find(
     let mut obstacles = Vec::new();
     let mut needed = 0_u64;
     for (saved, target) in planned {
-        obstacles.extend(of_topic(target, &defaults, stores.len()).err());
+        let obstacle = of_topic(target, &defaults, stores.len()).err();
+        obstacles.extend(obstacle.map(|failure| failure.after(&format!("topic {}: ", target.restore.name))));
         if target.action != Action::Continue && is_whole {
             needed = needed.saturating_add(saved.bytes().saturating_mul(target.replicas as u64));
         }
@@ -85,12 +87,13 @@ pub(super) async fn find(
         .sum::<Option<u64>>()
         .filter(|room| needed > *room && !stores.is_empty())
     {
-        let message = format!(
-            "the replicas need about {}, and the nodes have room for {}; add nodes or disk space, or name fewer topics",
+        let cause = format!(
+            "the replicas need about {}, and the nodes have room for {}",
             size(needed),
             size(room)
         );
-        obstacles.push(Failure::runtime("no-room", message));
+        let remedy = "add nodes or disk space, or name fewer topics";
+        obstacles.push(Failure::new(codes::NO_ROOM, cause).with_remedy(remedy));
     }
     obstacles.extend(reading_groups(session, planned).await?);
     Ok(obstacles)
@@ -99,31 +102,33 @@ pub(super) async fn find(
 fn of_topic(target: &Target, defaults: &Defaults, stores: usize) -> Result<(), Failure> {
     let name = &target.restore.name;
     let replicas = target.replicas;
-    let about = |code: &str, cause: String| Failure::runtime(code, format!("topic {name}: {cause}"));
-    TopicName::new(name).map_err(|error| about("invalid-topic-name", error.to_string()))?;
+    TopicName::new(name).map_err(|error| Failure::new(codes::INVALID_TOPIC_NAME, error))?;
     let settings = target
         .settings
         .iter()
         .map(|(key, value)| (key.clone(), Some(value.clone())));
     let valid = Settings::default().with(Scope::Topic, &settings.collect());
-    valid.map_err(|error| about(error.code(), format!("{error}; change it with --set")))?;
+    valid.map_err(|error| Failure::of(&error).and_remedy("change it with --set"))?;
     if target.action == Action::Create && !(1..=stores).contains(&replicas) {
         let cause = format!(
-            "it is to have {replicas} replicas, and the number of running nodes that store records is {stores}; start nodes \
-             with `records.enabled`, or choose --replication-factor"
+            "it is to have {replicas} replicas, and the number of running nodes that store records is {stores}"
         );
-        return Err(about("not-enough-nodes", cause));
+        let remedy = "start nodes with `records.enabled`, or choose --replication-factor";
+        return Err(Failure::new(codes::NOT_ENOUGH_NODES, cause).with_remedy(remedy));
     }
     let minimum = defaults
         .text(target, MIN_IN_SYNC)
         .and_then(|text| text.parse::<usize>().ok());
     if let Some(minimum) = minimum.filter(|minimum| *minimum > replicas) {
         let cause = format!(
-            "`{MIN_IN_SYNC}` is {minimum}, and the number of replicas that would run is {replicas}, so it would take no \
-             record; start further nodes, or add --set {MIN_IN_SYNC}={}",
+            "`{MIN_IN_SYNC}` is {minimum}, and the number of replicas that would run is {replicas}, so it would take \
+             no record"
+        );
+        let remedy = format!(
+            "start further nodes, or add --set {MIN_IN_SYNC}={}",
             replicas.max(1)
         );
-        return Err(about("not-enough-nodes", cause));
+        return Err(Failure::new(codes::NOT_ENOUGH_NODES, cause).with_remedy(remedy));
     }
     Ok(())
 }
@@ -141,11 +146,12 @@ async fn reading_groups(
             is_set && saved.groups.contains_key(&group.name) && group.topics.contains(&target.restore.name)
         };
         obstacles.extend(planned.iter().find(is_blocked).map(|(_, target)| {
-            let message = format!(
-                "group {} has members that read topic {}; stop them, or add --no-groups",
+            let cause = format!(
+                "group {} has members that read topic {}",
                 group.name, target.restore.name
             );
-            Failure::runtime("group-not-empty", message)
+            let remedy = "stop them, or add --no-groups";
+            Failure::new(codes::GROUP_NOT_EMPTY, cause).with_remedy(remedy)
         }));
     }
     Ok(obstacles)

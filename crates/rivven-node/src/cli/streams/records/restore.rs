@@ -6,6 +6,7 @@ use clap::Args;
 use rivven_backup::{Archive, ArchiveError, Progress, RestoreTarget, SavedTopic, Selection};
 use rivven_consumer::StartAt;
 use rivven_log::RESTORING_SETTING;
+use rivven_types::codes;
 use serde_json::json;
 
 use super::{
@@ -91,10 +92,9 @@ pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Resul
     args.proof.apply(&mut selection, &args.connection)?;
     selection.skips_unfinished = caller == Caller::Backup && args.backup.is_none() && !args.accept_loss;
     let mut archive = open(&args.path, &selection).map_err(|error| match error {
-        ArchiveError::Damaged { .. } if args.path.is_dir() => Failure::runtime(
-            error.code(),
-            format!("{error}, or --backup N with another one of `backup list`"),
-        ),
+        ArchiveError::Damaged { .. } if args.path.is_dir() => {
+            Failure::from(error).and_remedy("or give --backup N with another one of `backup list`")
+        }
         error => error.into(),
     })?;
     archive
@@ -179,8 +179,9 @@ pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Resul
 
 fn require_topics(archive: &Archive) -> Result<(), Failure> {
     if archive.topics().is_empty() {
-        let message = "the chosen backup has no topic; choose another with --backup N, from `backup list`";
-        return Err(Failure::runtime("nothing-to-restore", message));
+        let cause = "the chosen backup has no topic";
+        let remedy = "choose another with --backup N, from `backup list`";
+        return Err(Failure::new(codes::NOTHING_TO_RESTORE, cause).with_remedy(remedy));
     }
     Ok(())
 }
@@ -200,7 +201,7 @@ fn verify(
     if !args.accept_loss {
         return fail_with_any(
             damage,
-            "Nothing was changed. --accept-loss restores all other records. With --unsigned, these include the beginning of a \
+            "nothing was changed. --accept-loss restores all other records. With --unsigned, these include the beginning of a \
              damaged file, whose origin cannot be proven",
         );
     }
@@ -223,7 +224,9 @@ async fn check<'a>(
         match planner.target(session, saved).await {
             Ok(target) => planned.push((saved, target)),
             Err(failure)
-                if failure.code() == "topic-exists" && args.skip_existing && !is_standard(&args.path) =>
+                if failure.code() == codes::TOPIC_EXISTS
+                    && args.skip_existing
+                    && !is_standard(&args.path) =>
             {
                 remark(&format!(
                     "warning: topic {} exists, and is left as it is",
@@ -242,8 +245,9 @@ async fn check<'a>(
         return Err(first);
     }
     if planned.is_empty() {
-        let message = "all topics of the backup exist; restore one beside its original with --as NAME, or delete it first";
-        return Err(Failure::runtime("nothing-to-restore", message));
+        let cause = "all topics of the backup exist";
+        let remedy = "restore one beside its original with --as NAME, or delete it first";
+        return Err(Failure::new(codes::NOTHING_TO_RESTORE, cause).with_remedy(remedy));
     }
     if args.plan {
         let defaults = Defaults::read(session).await?;
@@ -319,9 +323,10 @@ async fn interrupted(session: &mut Session, targets: &[RestoreTarget], error: &A
         topic.is_some_and(|topic| !topic.settings.contains_key(RESTORING_SETTING))
     };
     if targets.iter().any(is_finished) {
-        let message = "another run has opened these topics to clients meanwhile; keep them, and see the result of that run";
-        return Failure::runtime("topic-exists", message);
+        let cause = "another run has opened these topics to clients meanwhile";
+        let remedy = "keep them, and see the result of that run";
+        return Failure::new(codes::TOPIC_EXISTS, cause).with_remedy(remedy);
     }
-    let advice = "The unfinished topics serve no client; repeat the command to continue, or delete them";
-    Failure::runtime(error.code(), format!("{error}. {advice}"))
+    let advice = "the unfinished topics serve no client; repeat the command to continue, or delete them";
+    Failure::of(error).and_remedy(advice)
 }

@@ -14,15 +14,11 @@ use rivven_cluster::{
     advice::shell_quoted,
     lifecycle::{BackupKind, BackupNote},
 };
+use rivven_types::{codes, internal::size};
 use serde_json::json;
 
 use super::common::{Session, TopicRow, fail_with_any, is_standard, remark, show_topics, with_progress};
-use crate::cli::{
-    args::duration,
-    failure::Failure,
-    kv::connection::ConnectArgs,
-    output::{Output, sizes::size},
-};
+use crate::cli::{args::duration, failure::Failure, kv::connection::ConnectArgs, output::Output};
 
 /// Place that the cluster notes for a backup to standard output.
 pub(crate) const STANDARD_OUTPUT: &str = "/dev/stdout";
@@ -73,14 +69,13 @@ pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
     if is_standard(&args.dir) {
         out.leave_to_command();
         if io::stdout().is_terminal() {
-            let message = "a backup is not written to a terminal; name a directory, or redirect the output";
-            return Err(Failure::usage("file-not-written", message));
+            let cause = "a backup is not written to a terminal";
+            let remedy = "name a directory, or redirect the output";
+            return Err(Failure::new(codes::WRONG_USAGE, cause).with_remedy(remedy));
         }
         if args.job.keep.is_some() {
-            return Err(Failure::usage(
-                "bad-parameter",
-                "a stream has one backup; leave out --keep, or name a directory",
-            ));
+            return Err(Failure::new(codes::BAD_PARAMETER, "a stream has one backup")
+                .with_remedy("leave out --keep, or name a directory"));
         }
     }
     let (saved, copied) = with_progress("saved", |progress| {
@@ -107,7 +102,7 @@ pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
             args.dir.display()
         ));
     }
-    fail_with_any(saved.failures, "The other topics are saved")
+    fail_with_any(saved.failures, "the other topics are saved")
 }
 
 /// Prints what an operator should know about a backup that has succeeded.
@@ -147,10 +142,9 @@ pub(crate) async fn options(
 ) -> Result<SaveOptions, Failure> {
     let mut topics = session.topics().await?;
     if let Some(name) = names.iter().find(|name| !topics.contains_key(*name)) {
-        let message = format!(
-            "there is no topic {name}; name the directory first, and then topics of `rivven-node topic list`"
-        );
-        return Err(Failure::runtime("unknown-topic", message));
+        let cause = format!("there is no topic {name}");
+        let remedy = "name the directory first, and then topics of `rivven-node topic list`";
+        return Err(Failure::new(codes::UNKNOWN_TOPIC, cause).with_remedy(remedy));
     }
     topics.retain(|name, _| names.is_empty() || names.contains(name));
     let mut options = SaveOptions::new(

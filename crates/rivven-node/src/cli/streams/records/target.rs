@@ -14,7 +14,7 @@ use rivven_admin::internal::{ChangeTopicBody, CreateTopicBody, Json, PartitionBo
 use rivven_backup::{Archive, RestoreTarget, SavedTopic, TopicInfo};
 use rivven_cluster::{NodeId, identity::date_text};
 use rivven_log::RESTORING_SETTING;
-use rivven_types::internal::ShellCommand;
+use rivven_types::{codes, internal::ShellCommand};
 
 use super::common::Session;
 use crate::cli::{args::setting::setting, failure::Failure};
@@ -102,20 +102,17 @@ impl<'a> Planner<'a> {
         until_ms: Option<u64>,
     ) -> Result<Self, Failure> {
         if args.name.is_some() && archive.topics().len() != 1 {
-            return Err(Failure::usage(
-                "bad-parameter",
-                "--as renames one topic; name that after the backup",
-            ));
+            return Err(Failure::new(codes::BAD_PARAMETER, "--as renames one topic")
+                .with_remedy("name that after the backup"));
         }
         let features = session.admin.send(ops::Features).await?.features;
         if !features
             .iter()
             .any(|feature| feature.feature == "rivven" && feature.finalized >= LEVEL)
         {
-            let message = format!(
-                "a restore of records needs feature level {LEVEL}; upgrade all nodes, then see `rivven-node feature list`"
-            );
-            return Err(Failure::runtime("feature-not-finalized", message));
+            let cause = format!("a restore of records needs feature level {LEVEL}");
+            let remedy = "upgrade all nodes, then see `rivven-node feature list`";
+            return Err(Failure::new(codes::FEATURE_NOT_FINALIZED, cause).with_remedy(remedy));
         }
         let earlier = session.admin.send(ops::Refoundings).await?.refoundings;
         let mut ids = earlier
@@ -308,10 +305,10 @@ fn applied(
 }
 
 fn exists(topic: &str, cause: &str, alternative: &str) -> Failure {
-    let message = format!(
-        "topic {topic} {cause}; name the other topics or add --skip-existing, restore it with --as NAME{alternative}"
-    );
-    Failure::runtime("topic-exists", message)
+    let cause = format!("topic {topic} {cause}");
+    let remedy =
+        format!("name the other topics or add --skip-existing, restore it with --as NAME{alternative}");
+    Failure::new(codes::TOPIC_EXISTS, cause).with_remedy(remedy)
 }
 
 /// Checks that the unfinished restore of `topic` was started from `backup`, and fails otherwise.
@@ -345,11 +342,9 @@ fn continued(path: &Path, topic: &str, value: &str, backup: &str) -> Result<u32,
     let until = times_ms
         .find(|ms| *ms < u64::MAX)
         .map_or_else(|| "no --until".to_owned(), |ms| format!("--until @{ms}"));
-    let message = format!(
-        "topic {topic} has a part of another restore, from a backup of {taken}; continue that one with {source} and \
-         {until}, or delete the topic"
-    );
-    Err(Failure::runtime("topic-exists", message))
+    let cause = format!("topic {topic} has a part of another restore, from a backup of {taken}");
+    let remedy = format!("continue that one with {source} and {until}, or delete the topic");
+    Err(Failure::new(codes::TOPIC_EXISTS, cause).with_remedy(remedy))
 }
 
 /// Counts the partitions whose restored records can keep their leader epochs from the backup. The count begins at
@@ -405,20 +400,19 @@ async fn require_no_remains(
         "run `{}`, and repeat this command",
         ShellCommand::new("rivven-node topic delete").operand(name)
     );
-    let advice = match (only_saved, only_stored) {
-        (0, _) => format!(
-            "they reach as far as the backup; run {elect}, and add --skip-existing for the other topics"
+    let (extent, remedy) = match (only_saved, only_stored) {
+        (0, _) => (
+            "they reach as far as the backup".to_owned(),
+            format!("run {elect}, and add --skip-existing for the other topics"),
         ),
-        (_, 0) => format!("the backup has {only_saved} more; {replace}"),
-        _ => format!(
-            "{only_stored} are newer than the backup, and {only_saved} are only in the backup; to keep both, run {elect}, and \
-             restore it with --as NAME"
+        (_, 0) => (format!("the backup has {only_saved} more"), replace),
+        _ => (
+            format!("{only_stored} are newer than the backup, and {only_saved} are only in the backup"),
+            format!("to keep both, run {elect}, and restore it with --as NAME"),
         ),
     };
-    Err(Failure::runtime(
-        "topic-exists",
-        format!("running nodes still have records of topic {name}, and {advice}"),
-    ))
+    let cause = format!("running nodes still have records of topic {name}, and {extent}");
+    Err(Failure::new(codes::TOPIC_EXISTS, cause).with_remedy(remedy))
 }
 
 /// Ends of the replicas of a partition that run.
@@ -440,7 +434,7 @@ fn empty_replica(partition: &PartitionBody, positions: &[PositionBody]) -> Resul
     let number = partition.partition;
     if let Some(position) = positions.iter().find(|position| position.offset > 0) {
         let cause = format!(
-            "has records in partition {number} on node {}, or has had some, up to offset {}; an offset is never used twice",
+            "has records in partition {number} on node {}, or has had some, up to offset {}, and an offset is never used twice",
             position.node,
             position.offset - 1
         );
@@ -452,11 +446,12 @@ fn empty_replica(partition: &PartitionBody, positions: &[PositionBody]) -> Resul
         None => partition.replicas.iter().copied().find(has_answered),
     };
     node.ok_or_else(|| {
-        let message = format!(
-            "no replica of {topic}/{number} answers; start the nodes that `{}` shows, with records \
-             enabled. Only if they are lost for good, delete the topic, and repeat this command",
+        let cause = format!("no replica of {topic}/{number} answers");
+        let remedy = format!(
+            "start the nodes that `{}` shows, with records enabled. Only if they are lost for good, delete the \
+             topic, and repeat this command",
             ShellCommand::new("rivven-node topic list").operand(topic)
         );
-        Failure::runtime("no-replica-to-elect", message)
+        Failure::new(codes::NO_REPLICA_TO_ELECT, cause).with_remedy(remedy)
     })
 }
