@@ -20,7 +20,7 @@ use super::{
 use crate::client::AdminClient;
 
 /// Interval between two writes.
-pub const PACE: Duration = Duration::from_millis(5);
+const PACE: Duration = Duration::from_millis(5);
 /// Time limit of one write.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of concurrent writes; at the limit, a write is skipped.

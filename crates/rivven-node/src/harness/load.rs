@@ -290,7 +290,7 @@ impl History {
 
     /// Median latency of the acknowledged attempts.
     #[must_use]
-    pub fn median_latency(&self) -> Option<Duration> {
+    fn median_latency(&self) -> Option<Duration> {
         let mut latencies: Vec<_> = self
             .acknowledged()
             .map(|write| write.finished - write.attempted)

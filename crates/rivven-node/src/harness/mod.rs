@@ -23,7 +23,7 @@ use rivven_cluster::{ClusterConfig, NodeId};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-pub use arrivals::{Arrivals, PACE};
+pub use arrivals::Arrivals;
 pub use load::{History, Load, LoadOptions, Outcome, Verdict, WriteRecord};
 pub use machine::{Machine, Machines};
 pub use process::{NodeProcess, NodeSpec, token_path};

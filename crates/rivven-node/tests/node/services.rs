@@ -87,11 +87,8 @@ impl Service for Everywhere {
     }
 
     fn judge(&self, survey: &ServiceSurvey) -> Vec<ServiceFinding> {
-        let mut finding = ServiceFinding::new(
-            "not-everywhere",
-            HealthState::Healthy,
-            "a node lacks it; deploy it",
-        );
+        let mut finding = ServiceFinding::new("not-everywhere", HealthState::Healthy, "a node lacks it")
+            .with_remedy("deploy it");
         let lacking = survey.reports.iter().filter(|(_, report)| report.rows.is_empty());
         finding.nodes = lacking.map(|(node, _)| *node).collect();
         finding.command = Some("make deploy".into());

@@ -342,6 +342,6 @@ fn lost(effect: &str) -> Failure {
 }
 
 fn interrupted(cause: &str) -> Failure {
-    let cause = format!("interrupted by {cause} while waiting");
-    Failure::new(codes::INTERRUPTED, cause).with_remedy("the command did not run")
+    let cause = format!("interrupted by {cause} while waiting, so the command did not run");
+    Failure::new(codes::INTERRUPTED, cause)
 }

@@ -21,9 +21,9 @@ impl Service for Outbox {
         let mut report = ServiceReport::with_columns(["queue", "waiting"]);
         report.rows.push(vec!["mail".into(), waiting.to_string()]);
         if waiting > 2 {
-            let message = format!("{waiting} mails wait; check the mail server");
-            let finding = ServiceFinding::new("outbox-stuck", HealthState::Degraded, message);
-            report.findings.push(finding);
+            let cause = format!("{waiting} mails wait");
+            let finding = ServiceFinding::new("outbox-stuck", HealthState::Degraded, cause);
+            report.findings.push(finding.with_remedy("check the mail server"));
         }
         report
     }

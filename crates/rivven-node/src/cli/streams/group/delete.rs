@@ -176,9 +176,8 @@ impl DeleteArgs {
         if !self.names.is_empty() || is_confirmed(word, self.confirm.as_deref(), &question)? {
             return Ok(());
         }
-        let cause = format!("{effect}");
         let remedy = format!("confirm with {}", shell_option("--confirm", word));
-        Err(Failure::new(codes::NOT_CONFIRMED, cause).with_remedy(remedy))
+        Err(Failure::new(codes::NOT_CONFIRMED, effect).with_remedy(remedy))
     }
 
     fn extent(&self, outcome: &Outcome) -> String {

@@ -107,8 +107,8 @@ impl ProgressFile {
 
     pub(super) fn of_lost_records(&self, partition: u32, end: u64) -> Failure {
         let cause = format!(
-            "says that partition {partition} has records of this import up to offset {}, but the topic has lost some, as in \
-             a restore from an older backup",
+            "says that partition {partition} has records of this import up to offset {}, but the topic has lost some, \
+             as in a restore from an older backup",
             end.saturating_sub(1)
         );
         failure(&self.path, &cause)

@@ -102,7 +102,7 @@ pub(super) async fn find(
 fn of_topic(target: &Target, defaults: &Defaults, stores: usize) -> Result<(), Failure> {
     let name = &target.restore.name;
     let replicas = target.replicas;
-    TopicName::new(name).map_err(|error| Failure::new(codes::INVALID_TOPIC_NAME, error))?;
+    TopicName::new(name).map_err(|error| Failure::of(&error))?;
     let settings = target
         .settings
         .iter()

@@ -201,8 +201,8 @@ fn verify(
     if !args.accept_loss {
         return fail_with_any(
             damage,
-            "nothing was changed. --accept-loss restores all other records. With --unsigned, these include the beginning of a \
-             damaged file, whose origin cannot be proven",
+            "nothing was changed. --accept-loss restores all other records. With --unsigned, these include the \
+             beginning of a damaged file, whose origin cannot be proven",
         );
     }
     damage

@@ -19,9 +19,6 @@ use rivven_types::{codes, internal::ShellCommand};
 use super::common::Session;
 use crate::cli::{args::setting::setting, failure::Failure};
 
-/// Feature level of `rivven` that a restore needs.
-const LEVEL: u32 = 8;
-
 /// Name of the topic setting that lists damaged records whose loss an operator has accepted.
 ///
 /// A restore drops this setting, because the damage was in the files of the original cluster. The backup has
@@ -104,15 +101,6 @@ impl<'a> Planner<'a> {
         if args.name.is_some() && archive.topics().len() != 1 {
             return Err(Failure::new(codes::BAD_PARAMETER, "--as renames one topic")
                 .with_remedy("name that after the backup"));
-        }
-        let features = session.admin.send(ops::Features).await?.features;
-        if !features
-            .iter()
-            .any(|feature| feature.feature == "rivven" && feature.finalized >= LEVEL)
-        {
-            let cause = format!("a restore of records needs feature level {LEVEL}");
-            let remedy = "upgrade all nodes, then see `rivven-node feature list`";
-            return Err(Failure::new(codes::FEATURE_NOT_FINALIZED, cause).with_remedy(remedy));
         }
         let earlier = session.admin.send(ops::Refoundings).await?.refoundings;
         let mut ids = earlier
@@ -434,7 +422,8 @@ fn empty_replica(partition: &PartitionBody, positions: &[PositionBody]) -> Resul
     let number = partition.partition;
     if let Some(position) = positions.iter().find(|position| position.offset > 0) {
         let cause = format!(
-            "has records in partition {number} on node {}, or has had some, up to offset {}, and an offset is never used twice",
+            "has records in partition {number} on node {}, or has had some, up to offset {}, and an offset is never \
+             used twice",
             position.node,
             position.offset - 1
         );
