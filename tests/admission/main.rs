@@ -22,7 +22,7 @@ use futures_util::future::join_all;
 use rivven_admin::{AdminOptions, AdminService, AdminToken};
 use rivven_cluster::{
     Client, Cluster, TopicSpec,
-    identity::{Access, AccessRole, KeyGrant, Principal, Role, Roles},
+    identity::{Access, AccessRole, KeyGrant, Principal, Rights, Role, Roles},
     transport::{
         BootEpoch, CallCtx, Caller, ClusterId, InstanceId, LocalIdentity, MemoryNetwork, Method, MethodSpec,
         PeerIdentity, Rejection, Router, admission::Cost, decode::MAX_DEPTH, methods,
@@ -35,7 +35,6 @@ use rivven_raft_client::{
     wire::{ProposeMany, ProposeResponse, WireProposal},
 };
 use rivven_state::prelude::*;
-use rivven_transport_rpc::internal::Dispatch as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -200,12 +199,13 @@ impl Node {
     ) -> Option<Result<Bytes, Rejection>> {
         let deadline = Instant::now() + Duration::from_secs(1);
         let router = self.cluster.router();
-        let answer = router.dispatch(caller(Role::Client, deadline), method.id, body.into());
-        timeout_at(deadline, Arc::clone(sender).scope(answer)).await.ok()
+        let client = caller(Role::Client, Rights::of(Arc::clone(sender)), deadline);
+        let answer = router.dispatch(client, method.id, body.into());
+        timeout_at(deadline, answer).await.ok()
     }
 }
 
-fn caller(role: Role, deadline: Instant) -> Caller {
+fn caller(role: Role, rights: Rights, deadline: Instant) -> Caller {
     let peer = PeerIdentity {
         node: 1 << 40,
         instance: InstanceId::from_bytes([1; 16]),
@@ -214,6 +214,7 @@ fn caller(role: Role, deadline: Instant) -> Caller {
     Caller {
         peer,
         role: Some(role),
+        rights,
         deadline,
         trace: None,
     }
@@ -265,8 +266,9 @@ async fn every_method_of_a_service_stops_at_the_quota_and_none_of_the_core() {
     admission.set_quotas(|_| Some(1));
     for cost in [Cost::WRITE, Cost::APPEND] {
         let nothing = || async { Ok::<_, Rejection>(((), Bytes::new())) };
-        let using_up = admission.serve(cost, 1 << 20, Instant::now() + LIMIT, nothing);
-        Arc::clone(&greedy).scope(using_up).await.unwrap();
+        let rights = Rights::of(Arc::clone(&greedy));
+        let using_up = admission.serve(&rights, cost, 1 << 20, Instant::now() + LIMIT, nothing);
+        using_up.await.unwrap();
     }
     for method in node.methods() {
         let answer = node.call(&greedy, &method, least_request()).await;
@@ -446,7 +448,7 @@ async fn a_deep_command_of_a_state_machine_is_refused_by_its_proposer_and_by_the
         body: postcard::to_vec(&Nested(300_000)).unwrap().into(),
     };
     let request = postcard::to_vec(&vec![proposal]).unwrap();
-    let mut member = caller(Role::Node, Instant::now() + LIMIT);
+    let mut member = caller(Role::Node, Rights::MEMBER, Instant::now() + LIMIT);
     member.peer.node = 1;
     let answer = router
         .dispatch(member, ProposeMany::ID, request.into())

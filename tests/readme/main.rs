@@ -9,7 +9,7 @@
 
 use std::{fs, path::PathBuf};
 
-use rivven_cluster_config::validate::CheckedConfig;
+use rivven_cluster_config::{SettingRow, settings_reference, validate::CheckedConfig};
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
@@ -163,21 +163,6 @@ fn the_limits_of_the_readme_are_those_of_the_code() {
     }
 }
 
-#[test]
-fn the_table_of_settings_has_only_settings_that_exist() {
-    let is_known = |path: &str| {
-        // `raft.peers` becomes `cluster: { raft: { peers: 1 } }`. A wrong value gives another error.
-        let keys = path.rsplit('.').chain(["cluster"]);
-        let text = keys.fold("1".to_owned(), |inner, key| format!("{{ {key}: {inner} }}"));
-        let error = rivven_cluster::ClusterConfig::from_yaml_str(&text, "settings.md").err();
-        error.is_none_or(|error| error.code() != "config-unknown-key")
-    };
-    assert!(!is_known("raft.no_such_setting"));
-    for (path, _) in settings("docs/operating/settings.md", "Setting below `cluster`") {
-        assert!(is_known(&path), "there is no setting {path}");
-    }
-}
-
 /// Checks that setting `path` to `value` changes nothing for a node with this profile.
 fn assert_default(profile: &str, path: &str, value: &str) {
     // Some defaults apply only to a node that issues certificates, makes backups or has an audit file.
@@ -208,7 +193,10 @@ fn assert_default(profile: &str, path: &str, value: &str) {
 
 #[test]
 fn the_defaults_of_settings_are_those_of_the_code() {
-    for (path, default) in settings("docs/operating/settings.md", "Setting below `cluster`") {
+    for SettingRow {
+        name: path, default, ..
+    } in settings_reference()
+    {
         if let Some(values) = default.strip_suffix(" by profile") {
             for (profile, value) in ["local", "lan", "wan"].into_iter().zip(values.split(", ")) {
                 assert_default(profile, &path, value);
@@ -223,7 +211,7 @@ fn the_defaults_of_settings_are_those_of_the_code() {
 #[test]
 fn the_defaults_of_quotas_are_those_of_the_code() {
     let documented = settings("docs/operating/quotas.md", "Setting");
-    let keys = &rivven_partition::LEVEL_4_KEYS;
+    let keys = Vec::from_iter(rivven_partition::Key::up_to(4).filter(|key| key.level == 4));
     assert_eq!(documented.len(), keys.len(), "each quota has a row");
     for ((name, default), key) in documented.iter().zip(keys) {
         let (digits, shift) = match default.split_once(' ') {

@@ -215,7 +215,7 @@ async fn keys_records_groups_and_states_of_release_0_1_3_open_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_state_of_release_0_1_3_takes_keys_only_once_level_8_is_finalised() {
+async fn a_state_of_release_0_1_3_takes_keys_without_an_operator() {
     let dir = tempfile::tempdir().unwrap();
     unpack(include_str!("../golden/3f11df17-stopped.rows"), dir.path());
     let store = SegmentStore::open(dir.path().join("records")).unwrap();
@@ -225,12 +225,6 @@ async fn a_state_of_release_0_1_3_takes_keys_only_once_level_8_is_finalised() {
     node.wait_ready(LIMIT).await.unwrap();
     let words = node.state::<Words>("words").unwrap();
     words.propose("plain".into()).await.unwrap();
-    let refused = words.propose_once("k", "keyed".into()).await.unwrap_err();
-    assert!(
-        refused.to_string().contains("feature finalize rivven 8"),
-        "{refused}"
-    );
-    node.finalize_feature(RIVVEN_FEATURE, 8).await.unwrap();
     words.propose_once("k", "keyed".into()).await.unwrap();
     let all = words.query(Linearizable, ()).await.unwrap();
     assert_eq!(all, ["word 0", "word 1", "plain", "keyed"]);
@@ -238,7 +232,7 @@ async fn a_state_of_release_0_1_3_takes_keys_only_once_level_8_is_finalised() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgraded_cluster_takes_long_transactions_only_once_level_9_is_finalised() {
+async fn an_upgraded_cluster_can_allow_long_transactions_without_finalising() {
     let dir = tempfile::tempdir().unwrap();
     unpack(include_str!("../golden/3f11df17-stopped.rows"), dir.path());
     let store = SegmentStore::open(dir.path().join("records")).unwrap();
@@ -246,7 +240,6 @@ async fn an_upgraded_cluster_takes_long_transactions_only_once_level_9_is_finali
     let builder = Cluster::builder(config(dir.path())).data_plane(log);
     let node = builder.state("words", Words::default()).start().await.unwrap();
     node.wait_ready(LIMIT).await.unwrap();
-    node.finalize_feature(RIVVEN_FEATURE, 8).await.unwrap();
     let raise = async || {
         let setting = [("transaction-operations".into(), Some("129".into()))];
         node.partitions().configure(setting.into()).await
@@ -255,11 +248,6 @@ async fn an_upgraded_cluster_takes_long_transactions_only_once_level_9_is_finali
         let puts = (0..129).map(|key| KvOp::put(key.to_string(), "v"));
         node.kv().txn(puts.fold(KvTxn::new(), KvTxn::then)).await
     };
-    assert_eq!(raise().await.unwrap_err().code(), "unknown-setting");
-    let refused = write().await.unwrap_err();
-    assert_eq!(refused.code(), "operations-out-of-range");
-    assert!(refused.to_string().contains("feature level 9"), "{refused}");
-    node.finalize_feature(RIVVEN_FEATURE, 9).await.unwrap();
     assert_eq!(write().await.unwrap_err().code(), "operations-out-of-range");
     raise().await.unwrap();
     assert_eq!(write().await.unwrap().results.len(), 129);

@@ -11,7 +11,8 @@ use std::{
 
 use rivven_backup::{Archive, Backups, Progress, Selection};
 use rivven_cluster::{
-    Cluster, ClusterConfig, Consistency, offline,
+    Cluster, ClusterConfig, Consistency,
+    offline::{self, RestoreMode, Signer},
     raft::features::{RIVVEN_FEATURE, RIVVEN_LEVEL},
 };
 use rivven_group::{Groups, Offset, PartitionId};
@@ -148,7 +149,9 @@ async fn a_signed_backup_of_keys_and_states_of_release_0_1_4_is_restored() {
     let dir = dir.path();
     unpack(BACKUPS, dir);
     let config = ClusterConfig::dev_cluster(dir.join("new"), 1).unwrap().remove(0);
-    offline::restore_from(config.clone(), &dir.join("cluster.backup"), &dir.join("ca.pem"))
+    let authority = dir.join("ca.pem");
+    let mode = RestoreMode::NewCluster(Signer::Authority(&authority));
+    offline::restore(config.clone(), &dir.join("cluster.backup"), mode)
         .await
         .unwrap();
 
@@ -170,7 +173,7 @@ async fn a_backup_of_records_of_release_0_1_4_is_restored() {
     unpack(BACKUPS, dir);
     let saved = dir.join("saved-records");
     assert!(
-        rivven_backup::verify(&saved, &Progress::default())
+        rivven_backup::verify(&saved, None, &Progress::default())
             .unwrap()
             .is_empty()
     );

@@ -11,7 +11,7 @@ use rivven_cluster::{
     Cluster, ClusterConfig, Consistency,
     identity::Authorities,
     lifecycle::BackupSeries,
-    offline,
+    offline::{self, RestoreMode, Signer},
     raft::features::{RIVVEN_FEATURE, RIVVEN_LEVEL},
     shards::Shard,
     transport::Provider,
@@ -124,7 +124,8 @@ async fn the_keys_and_states_of_a_job_and_of_a_schedule_of_release_0_1_5_are_res
         let newest = series(dir, writer).list().unwrap().pop().unwrap();
         let config = ClusterConfig::dev_cluster(dir.join("new"), 1).unwrap().remove(0);
         let authority = dir.join("ca.pem");
-        offline::restore_from(config.clone(), &newest.file, &authority)
+        let mode = RestoreMode::NewCluster(Signer::Authority(&authority));
+        offline::restore(config.clone(), &newest.file, mode)
             .await
             .unwrap();
 
@@ -142,7 +143,7 @@ async fn the_signed_records_of_a_job_and_of_a_schedule_of_release_0_1_5_are_rest
         let dir = dir.path();
         let saved = series(dir, writer).records_dir();
         let authorities = Authorities::read(&dir.join("ca.pem"), &Provider::default()).unwrap();
-        let damage = rivven_backup::verify_from(&saved, &authorities, &Progress::default());
+        let damage = rivven_backup::verify(&saved, Some(&authorities), &Progress::default());
         assert!(damage.unwrap().is_empty());
 
         let config = ClusterConfig::dev_cluster(dir.join("new"), 1).unwrap().remove(0);

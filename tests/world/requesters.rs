@@ -21,7 +21,6 @@ use rivven_cluster::{
     transport::{CallCtx, CallError, Rejection, methods},
 };
 use rivven_sim::{Host, World, run};
-use rivven_transport_rpc::internal::Dispatch as _;
 use tokio::time::{Instant, sleep};
 
 use crate::stock::{Stock, stock};

@@ -48,7 +48,7 @@ pub use self::watch::Updates;
 pub use self::{
     election::{Election, ElectionGuard, ElectionLeader, ElectionWatch},
     lock::{Lock, LockGuard},
-    lock_error::{LockError, LockLost, MAX_LOCK_NAME_BYTES},
+    lock_error::{LockError, LockLost},
     watch::KvWatch,
 };
 

@@ -17,15 +17,12 @@ pub use client::{Client, ClientConfig, ClientError, LeaderWatch, TopicLeaders, f
 pub use error::{ReadError, WriteError};
 pub use kv::{
     Election, ElectionGuard, ElectionLeader, ElectionWatch, Kv, KvCommitted, KvListing, KvWatch, KvWritten,
-    Lock, LockError, LockGuard, LockLost, MAX_LOCK_NAME_BYTES, Swap,
+    Lock, LockError, LockGuard, LockLost, Swap,
 };
 pub use leader::{Lapsed, LeaderError, PartitionLeader};
 pub use owner::OwnerMethod;
 pub use requester::Requester;
 pub use retry::Retry;
-pub use rivven_cluster_metadata::{
-    API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, MAX_API_TOKENS, Revocation, Revoke, RevokeRefusal,
-};
 
 // Types of the signatures above.
 pub use rivven_kv::{

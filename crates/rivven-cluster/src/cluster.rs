@@ -22,7 +22,7 @@ use rivven_transport::{
     CallCtx, CallError, Lifecycle, Method, Router, TaskGroup, TlsServer, Transfer, TransferCtx,
     join::JoinToken,
 };
-use rivven_types::NodeId;
+use rivven_types::{NodeId, explain};
 
 use crate::node::LocalNode;
 
@@ -110,7 +110,6 @@ impl WeakCluster {
 
 /// The readiness checks did not all pass before the timeout.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("not ready within {waited:?}: {}", failed.iter().map(|check| format!("{}: {}", check.name, check.detail)).collect::<Vec<_>>().join("; "))]
 #[non_exhaustive]
 pub struct NotReady {
     /// Time waited.
@@ -119,11 +118,12 @@ pub struct NotReady {
     pub failed: Vec<Check>,
 }
 
-impl NotReady {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        "not-ready"
+explain! {
+    impl NotReady -> &'static str {
+        Self { waited, failed } => NOT_READY(
+                "not ready within {waited:?}: {}",
+                failed.iter().map(|check| format!("{}: {}", check.name, check.detail)).collect::<Vec<_>>().join("; "),
+            ),
     }
 }
 

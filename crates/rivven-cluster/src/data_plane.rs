@@ -77,7 +77,8 @@ pub trait DataPlane: Send + Sync + 'static {
     /// After a crash, or if the positions differ from those at the last stop, the replicas of this node are
     /// [unverified](crate::topics::Partition::unverified): intact ones are elected first. If there is none, the greatest
     /// position wins, and a single replica waits until a second one that was in sync is back. A replica that is shorter
-    /// than at a clean stop [lacks data](crate::topics::Partition::lacking). Without positions and a [`Self::storage_dir`], the
+    /// than at a clean stop, or that is empty and had data at an earlier start,
+    /// [lacks data](crate::topics::Partition::lacking). Without positions and a [`Self::storage_dir`], the
     /// replicas are unverified after every restart, and any of them leads if none is intact.
     ///
     /// Listed replicas that belong to other nodes by now are [closed](Self::close).

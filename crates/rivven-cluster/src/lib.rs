@@ -7,7 +7,7 @@
 //! |---|---|---|---|
 //! | Run a node | [`Cluster::start`], [`ClusterConfig`], [`ClusterStatus`] | [`configuration`] | `hello` |
 //! | Share keys | [`Kv`], [`KvTxn`], [`KvWatch`], [`Consistency`] | [`keys`] | `counter` |
-//! | Decide whether to retry | [`WriteError`], [`Outcome`], [`ReadError`] | | |
+//! | Decide whether to retry | [`WriteError`], [`Outcome`], [`ReadError`] | [`errors`] | |
 //! | Run a job on one node only | [`Cluster::singleton`], [`SingletonRun`] | [`locks`] | `singleton` |
 //! | Route a request to the owner of its key | [`Cluster::shards`], [`Cluster::call_owner`] | [`shards`] | `carts` |
 //! | Take turns, or elect one of several programs | [`Lock`], [`Election`] | [`locks`] | `lock` |
@@ -94,7 +94,7 @@ pub use self::{
     keys::Swap,
     membership::{BootEpoch, ClusterId},
     monitoring::{Check, HealthState},
-    topics::{LeaderEpoch, SETTING_KEYS, TopicId},
+    topics::{LeaderEpoch, TopicId},
 };
 /// The layers, for everything that this crate does not export itself.
 pub use {
@@ -116,9 +116,14 @@ pub mod keys {
     };
 }
 
+/// Code, class, cause and remedy of any error of this project.
+pub mod errors {
+    pub use rivven_types::{Code, ErrorClass, Explain, Explanation, Retry, codes};
+}
+
 /// Calls of a protocol of your own, from a [`Cluster`] or a [`Client`], and their retry policy.
 pub mod calls {
-    pub use rivven_cluster_client::{Requester, Retry};
+    pub use rivven_cluster_client::{Foundings, Requester, Retry};
 }
 
 /// Gives each key one owner among the nodes, with [`Cluster::shards`], and calls it with [`Cluster::call_owner`].
@@ -132,23 +137,19 @@ pub mod shards {
 
 /// Errors and observers of a [`Lock`], an [`Election`] or a [`Singleton`].
 pub mod locks {
-    pub use rivven_cluster_client::{
-        ElectionLeader, ElectionWatch, LockError, LockLost, MAX_LOCK_NAME_BYTES,
-    };
+    pub use rivven_cluster_client::{ElectionLeader, ElectionWatch, LockError, LockLost};
 }
 
 /// The partition map, its settings, watches and rebalances, as [`PartitionManager`] and [`Client`] return them.
 pub mod topics {
     pub use rivven_cluster_client::{LeaderError, LeaderWatch, TopicLeaders};
     pub use rivven_cluster_partitions::{AssignmentUpdate, AssignmentWatch, RebalanceAction, TopicChange};
-    pub use rivven_hashring::{RingError, RingReader};
+    pub use rivven_hashring::RingError;
     pub use rivven_partition::{
-        Changes, Compacted, Effective, Imbalance, KEYS as SETTING_KEYS, Key as SettingKey, LeaderEpoch, Node,
-        NodeStatus, Partition, PartitionEpoch, PartitionError, PartitionMap, Plan, PlanOptions, PlanSummary,
-        Rebalance, RebalanceStatus, Settings, Topic, TopicId, TopicName, TopicRef, UncleanElection, ZoneRule,
+        Changes, Compacted, Effective, Imbalance, Key as SettingKey, LeaderEpoch, Node, NodeStatus,
+        Partition, PartitionEpoch, PartitionError, PartitionMap, Plan, PlanOptions, PlanSummary, Rebalance,
+        RebalanceStatus, Settings, Topic, TopicId, TopicName, TopicRef, UncleanElection, ZoneRule,
     };
-    #[expect(deprecated, reason = "programs may use former names")]
-    pub use rivven_partition::{Goal, Spread};
 }
 
 /// Duties, positions and failures of the replicas that a [`DataPlane`] stores.
@@ -164,8 +165,6 @@ pub mod duties {
 /// Members as gossip and Raft see them, and changes through [`Cluster::membership`].
 pub mod membership {
     pub use rivven_cluster_runtime::{Member, MembershipError, TransferError};
-    #[expect(deprecated, reason = "programs may use former names")]
-    pub use rivven_raft::MemberHold;
     pub use rivven_raft::membership::{
         DEFAULT_PRIORITY, MemberChange, MemberChanged, MemberError, MemberInfo, MemberOptions, MemberRefusal,
         MemberRole, MemberStanding, MemberStep, MembershipEvent, MembershipEventKind, MembershipPlan,
@@ -178,9 +177,9 @@ pub mod membership {
 /// Sections and errors of [`ClusterConfig`].
 pub mod configuration {
     pub use rivven_cluster_config::{
-        AdminSection, AnonymousAccess, ApiAccessSection, AuditSection, AuditTarget, BackupSection,
-        ConfigError, ConfigErrorKind, FoundingSection, GossipSection, IssuerSection, MAX_CONFIG_BYTES,
-        PartitioningSection, Profile, RaftSection, RecordsSection, Renewal, TlsSection, check_expanded,
+        AdminSection, AnonymousAccess, AuditSection, AuditTarget, BackupSection, ConfigError,
+        ConfigErrorKind, GossipSection, IssuerSection, PartitioningSection, Profile, RaftSection,
+        RecordsSection, Renewal, TlsSection, check_expanded,
     };
 }
 
@@ -191,8 +190,8 @@ pub mod lifecycle {
     pub use rivven_cluster_client::ClientError;
     pub use rivven_cluster_drain::{DrainBlocker, DrainStatus, ShutdownReport};
     pub use rivven_cluster_runtime::{
-        BackupError, BackupKind, BackupNote, BackupOutlook, BackupRun, BackupSeries, BackupStatus,
-        BackupVolume, Phase, SavedBackup, VolumeError,
+        BackupError, BackupKind, BackupNote, BackupOptions, BackupOutlook, BackupRun, BackupSeries,
+        BackupStates, BackupStatus, BackupVolume, Phase, SavedBackup, VolumeError,
     };
     pub use rivven_raft::{
         Fabric,
@@ -204,8 +203,8 @@ pub mod lifecycle {
 /// Protocols of your own in the status, the backups and the shutdown of a node, through [`Cluster::add_service`].
 pub mod services {
     pub use rivven_cluster_runtime::{
-        BackupPart, BuiltInRows, Service, ServiceBudget, ServiceFinding, ServiceFuture, ServiceNode,
-        ServiceReport, ServiceStatus, ServiceSurvey,
+        BackupPart, BuiltInRows, FindingCommand, FindingKind, Impairs, Service, ServiceBudget,
+        ServiceFinding, ServiceFuture, ServiceNode, ServiceReport, ServiceStatus, ServiceSurvey,
     };
 }
 
@@ -222,8 +221,8 @@ pub mod advice {
 /// Findings of [`Cluster::health`], checks, measurements and traces.
 pub mod monitoring {
     pub use rivven_cluster_health::{
-        ClusterWatch, DebugInfo, Diagnosis, FailureLimit, FailureTolerance, HealthFinding, HealthProblem,
-        Measurements, NodeDebugInfo, NodeHealth, PartitionCounts, PartitionHealth,
+        ClusterWatch, DebugInfo, Diagnosis, FailureLimit, FailureTolerance, HealthFinding, Measurements,
+        NodeDebugInfo, NodeHealth, PartitionCounts, PartitionHealth,
     };
     pub use rivven_cluster_runtime::{
         Check, ClientUse, GroupStatus, HealthState, Problem, ProblemKind, Resources, StateCondition,
@@ -240,8 +239,6 @@ pub mod access {
         ApiTokenError, CertificateState, Certificates, IssuerKey, JoinTokenError, MemberTrust,
         PresentedToken, RevokeError, TrustChange,
     };
-    pub use rivven_cluster_metadata::{
-        API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, MAX_API_TOKENS, Revocation, Revoke, RevokeRefusal,
-    };
+    pub use rivven_cluster_metadata::{ApiToken, ApiTokenRefusal, Revocation, Revoke, RevokeRefusal};
     pub use rivven_cluster_runtime::{AuditEntry, AuditLog, AuditOutcome, RotateError};
 }

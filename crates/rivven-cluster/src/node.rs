@@ -137,10 +137,10 @@ impl LocalNode {
         let config = CheckedConfig::of(&config)?;
         let (identity, issuer) = certificates::load(&config)?;
         let (dir, local) = open_dir(&config.data_dir, &identity)?;
-        #[cfg(feature = "simulation")]
-        let machine = crate::machines::machine(&config.data_dir);
-        #[cfg(not(feature = "simulation"))]
-        let machine: Option<Machine> = None;
+        let machine: Option<Machine> = cfg_select! {
+            feature = "simulation" => { crate::machines::machine(&config.data_dir) }
+            _ => { None }
+        };
         let router = Router::new();
         let tasks = machine.as_ref().map_or_else(TaskGroup::current, Machine::tasks);
         let tasks = tasks.supervised_by(&router.lifecycle());
@@ -180,7 +180,7 @@ impl LocalNode {
         let duties = DutySource::new(&raft, &context, &published, &peers, &tasks).guarding(&router);
         let node = Self {
             tokens: JoinTokens::serve(&router, (issuer, first_key), &raft, &context, &published),
-            shards: ShardHost::new(&duties),
+            shards: ShardHost::new(&duties, &router),
             duties,
             reporter: Reporter::serve(&router, &monitor),
             instruments: Instruments::serve(&router, &monitor, &tasks),

@@ -22,6 +22,6 @@ pub(crate) fn add_services(node: &LocalNode) -> Result<Arc<HostParts>, StartErro
         node: Arc::clone(&parts),
         hosted: Arc::clone(&node.hosted_states),
     };
-    services.add(Arc::new(state_list), true)?;
+    services.add(Arc::new(state_list))?;
     Ok(parts)
 }

@@ -23,7 +23,7 @@ use rivven_cluster_metadata::published::Published;
 use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, status::Stage};
 use rivven_partition::{Liveness, NodeStatus, PartitionCommand, PartitionState, Policy, Reconciler};
-use rivven_raft::{Consistency, RaftNode, Role, features::RIVVEN_FEATURE};
+use rivven_raft::{Consistency, RaftNode, Role};
 use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
 use tokio::time::Instant;
@@ -182,7 +182,7 @@ impl Controller<'_> {
             return false;
         }
         decided.extend(self.remove_non_members(&state));
-        decided.extend(self.leader_lease(&state, leases, answered).await);
+        decided.extend(self.leader_lease(&state, leases, answered));
         let propose = |part| self.raft.propose_partitions(part, PROPOSE_TIMEOUT);
         for command in decided {
             let what = describe(&command);
@@ -272,17 +272,13 @@ impl Controller<'_> {
         is_due.then_some(command)
     }
 
-    /// Change of the lease of partition leaders, once every member understands it.
-    async fn leader_lease(
+    /// Change of the lease of partition leaders, if one is due.
+    fn leader_lease(
         &self,
         state: &PartitionState,
         leases: &mut LeaseKeeper,
         answered: Duration,
     ) -> Option<PartitionCommand> {
-        if state.map().leader_lease().is_none() {
-            let finalized = self.raft.get()?.finalized_features().await;
-            finalized.get(RIVVEN_FEATURE).filter(|level| **level >= 2)?;
-        }
         let shortest_ms = lease::shortest_ms(self.context.config.election_timeout_ms.end);
         let round_trips = state.map().nodes().map(|node| self.context.round_trip(node.id()));
         leases.set_round_trip(round_trips.max().unwrap_or_default());

@@ -10,7 +10,7 @@ use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::context::Context;
 use rivven_partition::{InSyncRule, Node, NodeStatus, PartitionMap, ReplicaLoad, Usage};
 use rivven_transport::{CallCtx, CallError};
-use rivven_types::{NodeId, internal::lock};
+use rivven_types::{NodeId, codes, internal::lock};
 
 use self::wire::{AskUsage, Detail, MAX_PAGE_REPLICAS, Question};
 
@@ -55,7 +55,7 @@ pub async fn ask(
                 Ok(Some(page)) => page,
                 Ok(None) => return,
                 // A node without a data plane does not serve the call.
-                Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => return,
+                Err(CallError::Rejected(rejection)) if rejection.code == codes::UNKNOWN_METHOD => return,
                 Err(_) => {
                     answers.silent.insert(node);
                     return;

@@ -42,9 +42,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval of the checks while sick nodes are waited for: each one asks all members.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time after which this node requests the transfer of Raft leadership itself. Only nodes of earlier releases do not
-/// hand it over by then.
-const TRANSFER_AFTER: Duration = Duration::from_secs(2);
+/// Time within which a drained node hands over Raft leadership, unless its links prevent that.
+const HAND_OVER_TIME: Duration = Duration::from_secs(2);
 
 /// Time that a node gets to hand over before it is removed.
 const REMOVAL_WAIT: Duration = Duration::from_secs(5);
@@ -89,7 +88,6 @@ impl<'a> Drainer<'a> {
     ) -> Result<DrainStatus, WriteError> {
         self.set_draining(node, true).await?;
         let started = Instant::now();
-        let mut transferred = false;
         loop {
             let mut status = self.status(node, &BTreeSet::new()).await?;
             let mut pause = CHECK_INTERVAL;
@@ -106,23 +104,18 @@ impl<'a> Drainer<'a> {
                     DrainBlocker::RaftLeader { replaceable: true }
                 ] | [DrainBlocker::RaftLeader { replaceable: true }]
             );
-            let mut hand_over = None;
-            if only_raft && !transferred && started.elapsed() >= TRANSFER_AFTER {
-                hand_over = Some(self.peers.hand_over(node, Reason::Drained).await);
-            }
-            if hand_over
-                .as_ref()
-                .is_some_and(|planned| planned.is_blocked_by_links)
+            let is_overdue = only_raft && started.elapsed() >= HAND_OVER_TIME;
+            if is_overdue
+                && self
+                    .peers
+                    .hand_over(node, Reason::Drained)
+                    .await
+                    .is_blocked_by_links
             {
                 status.blockers = vec![DrainBlocker::LinksCut];
             }
             if status.is_safe_to_stop() || started.elapsed() >= wait {
                 return Ok(status);
-            }
-            if let Some(hand_over) = hand_over.filter(|planned| !planned.successors.is_empty()) {
-                transferred = true;
-                // The next check shows whether it has worked.
-                hand_over.run().await;
             }
             tokio::time::sleep(pause).await;
         }

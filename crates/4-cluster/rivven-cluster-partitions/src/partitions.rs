@@ -16,7 +16,7 @@ use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_partition::{
     Applied, Changes, Compacted, NodeStatus, PartitionCommand, PartitionError, PartitionMap, PartitionState,
-    Topic, TopicId, TopicSpec, place_with, with_room,
+    Topic, TopicId, TopicSpec, place, with_room,
 };
 use rivven_raft::Consistency;
 use rivven_types::{NodeId, PeerAddr};
@@ -63,7 +63,11 @@ const STARTING_INTERVAL: Duration = Duration::from_millis(50);
 /// # }
 /// ```
 ///
-#[doc = include_str!("settings.md")]
+/// # Settings
+///
+/// [`TopicSpec::setting`] sets those of a topic, and [`Self::configure`] those of the cluster, which topics without a value
+/// of their own use. Keys that begin with `x-` are yours. `rivven-node settings list` prints all keys with their values and
+/// defaults, and so does [`Key::up_to`](rivven_partition::Key::up_to).
 #[derive(Clone, Debug)]
 pub struct PartitionManager {
     duties: Weak<DutySource>,
@@ -175,22 +179,22 @@ impl PartitionManager {
         let factor = *spec
             .replication_factor
             .get_or_insert(context.config.replication_factor);
+        spec.virtual_nodes = Some(context.config.virtual_nodes);
         let usage = self.source()?.room().await;
-        let place = |state: &PartitionState| {
+        let placement = |state: &PartitionState| {
             if state.map().topic(name).is_some() {
                 return Err(PartitionError::TopicExists {
                     name: name.to_owned(),
                 });
             }
-            place_with(
-                context.config.virtual_nodes,
+            place(
                 state,
                 &with_room(state, &peers.liveness(state), &usage, factor),
                 name,
                 &spec,
             )
         };
-        let command = self.place(&raft, &place).await?;
+        let command = self.place(&raft, &placement).await?;
         match self.propose(command).await? {
             Applied::TopicCreated { topic, .. } => {
                 if let Some(notice) = self.read(|map| map.topic_of(topic)?.pause_notice()) {

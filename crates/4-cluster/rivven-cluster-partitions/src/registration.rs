@@ -6,9 +6,11 @@ use rivven_cluster_client::WriteError;
 use rivven_cluster_metadata::published::Published;
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{
-    AuditEntry, AuditOutcome, ProblemKind, context::Context, members::may_register, raft_handle::RaftHandle,
+    AuditEntry, AuditOutcome, Problem, ProblemKind, context::Context, members::may_register,
+    raft_handle::RaftHandle,
 };
 use rivven_partition::{Applied, InSyncRule, NodeAddrs, PartitionCommand, PartitionError, Registration};
+use rivven_types::codes;
 
 use crate::data_plane::restart::Restart;
 
@@ -31,9 +33,6 @@ pub struct DataPlaneKind {
     /// Data that this start has found, if the plane holds any.
     pub restart: Option<Arc<Restart>>,
 }
-
-/// Code of the error with which the partition map refuses another data directory.
-const MISMATCH: &str = "instance-mismatch";
 
 /// Registers this node whenever the partition map lacks its current registration. Never returns.
 pub async fn run(
@@ -111,7 +110,7 @@ impl Registrar<'_> {
             Ok(_) => {
                 *failures = 0;
                 tracing::info!(node_id = local.node, "registered");
-                problems.set(MISMATCH, None);
+                problems.set(codes::INSTANCE_MISMATCH.into(), None);
                 // A follower that lags would otherwise register again at every tick.
                 let _ = tokio::time::timeout(REGISTER_TIMEOUT, applied(self.published, &registration)).await;
             }
@@ -119,7 +118,7 @@ impl Registrar<'_> {
             Err(WriteError::Partition(PartitionError::InstanceMismatch { registered, .. }))
                 if self.raft.is_shut_out(local.node, registered) => {}
             Err(WriteError::Partition(error @ PartitionError::InstanceMismatch { .. })) => {
-                problems.note_error(MISMATCH, &error);
+                problems.note_error(&error);
             }
             Err(error) => {
                 *failures += 1;
@@ -143,11 +142,12 @@ impl Registrar<'_> {
             own.is_some_and(|own| own.weight() > 0)
         });
         let missing = rule == InSyncRule::Reported && !holds_data && gets_replicas;
-        let problem = "the cluster stores partition data, and this node has no data plane: the partitions that it \
-                       leads are blocked; start it with a data plane (`rivven-node run --records`), or give it the weight 0 \
-                       if other nodes have one";
-        let problems = &self.context.problems;
-        problems.note(ProblemKind::NoDataPlane, missing.then(|| problem.to_owned()));
+        let kind = ProblemKind::NoDataPlane;
+        let cause = "the cluster stores partition data, and this node has no data plane: the partitions that it leads are \
+                     blocked";
+        let remedy = "start it with a data plane (`rivven-node run --records`), or give it the weight 0 if other nodes have one";
+        let problem = missing.then(|| Problem::new(kind, cause).with_remedy(remedy));
+        self.context.problems.set(kind.code().to_owned(), problem);
         if rule == InSyncRule::Reported || !holds_data {
             return true;
         }
@@ -183,6 +183,7 @@ impl Registrar<'_> {
         let start = self.context.start();
         let known = self.published.read(|state| {
             let map = state.map();
+            // The command has no effect until the controller has recorded the first lease.
             map.leader_lease().is_none() || map.keeps_minimum(start)
         });
         if known || !(plane.holds_data && plane.keeps_minimum) {

@@ -22,17 +22,18 @@ mod status;
 
 use std::{fmt, sync::Arc};
 
-use rivven_cluster_client::{Kv, OwnerMethod};
+use rivven_cluster_client::{Kv, Lapsed, OwnerMethod};
 use rivven_cluster_partitions::duty::DutySource;
 use rivven_cluster_runtime::StartError;
 use rivven_partition::{MAX_PARTITIONS_PER_TOPIC, TopicName};
-use rivven_transport::{Rejection, Router};
-use rivven_types::internal::lock;
+use rivven_transport::{MethodSpec, Rejection, Router};
+use rivven_types::{Explain as _, internal::lock};
 
 pub use self::program::{Shard, ShardOwner};
 use self::{
+    nested::{NestedCalls, Priority},
     ownership::Owner,
-    status::{ServedMethod, SetStatus, ShardService},
+    status::{ServedMethod, SetStatus},
 };
 
 /// This node's part in a set of shards. From `Cluster::shards`.
@@ -40,8 +41,7 @@ use self::{
 /// Dropping it changes nothing: the node serves the set until it stops. `D` is the data of one shard.
 pub struct Shards<D> {
     owner: Arc<Owner<D>>,
-    router: Router,
-    service: Arc<ShardService>,
+    calls: Arc<NestedCalls>,
 }
 
 impl<D: Send + Sync + 'static> Shards<D> {
@@ -61,26 +61,37 @@ impl<D: Send + Sync + 'static> Shards<D> {
         let set = &self.owner.status.name;
         let method = ServedMethod {
             set: set.clone(),
-            name: M::NAME,
-            call: nested::call_here::<M>,
+            spec: MethodSpec::of::<M>(),
         };
-        let served = lock(&self.service.methods).entry(M::ID).or_insert(method).clone();
-        if served.set != *set || served.name != M::NAME {
+        let served = lock(&self.calls.service.methods)
+            .entry(M::ID)
+            .or_insert(method)
+            .clone();
+        if served.set != *set || served.spec.name != M::NAME {
             let message = format!(
                 "shards {set}: the id of {} belongs to {} in the set {}; give each set its own methods, with ids of their own",
                 M::NAME,
-                served.name,
+                served.spec.name,
                 served.set
             );
             return Err(StartError::InvalidService { message });
         }
-        let shared = Arc::new((Arc::clone(&self.owner), handler));
-        self.router.register_guarded::<M, _, _>(move |_, request| {
-            let shared = Arc::clone(&shared);
+        let served = Arc::new((Arc::clone(&self.owner), handler));
+        // Weak, because the handler may hold the node. A stopping node drops only the handlers of its own router.
+        let weak = Arc::downgrade(&served);
+        self.calls.awaited.register_guarded::<M, _, _>(move |_, request| {
+            let served = weak.upgrade();
             async move {
-                let (owner, handler) = &*shared;
-                let number = rivven_hashring::key_partition(M::key(&request).as_ref(), owner.status.count);
-                owner.call(number, M::NAME, |data| handler(data, request)).await
+                let served = served.ok_or_else(|| Lapsed::Stopped.explain())?;
+                let (owner, handler) = &*served;
+                owner.call::<M, _>(request, Priority::Awaited, handler).await
+            }
+        });
+        self.calls.router.register_guarded::<M, _, _>(move |_, request| {
+            let served = Arc::clone(&served);
+            async move {
+                let (owner, handler) = &*served;
+                owner.call::<M, _>(request, Priority::Ordinary, handler).await
             }
         });
         Ok(())
@@ -97,15 +108,15 @@ impl<D> fmt::Debug for Shards<D> {
 #[derive(Debug)]
 pub struct ShardHost {
     node: Arc<DutySource>,
-    service: Arc<ShardService>,
+    calls: Arc<NestedCalls>,
 }
 
 impl ShardHost {
     /// Creates the host of `node`, without any set.
-    pub fn new(node: &Arc<DutySource>) -> Self {
+    pub fn new(node: &Arc<DutySource>, router: &Router) -> Self {
         Self {
             node: Arc::clone(node),
-            service: Arc::default(),
+            calls: NestedCalls::new(router, &node.published),
         }
     }
 
@@ -115,7 +126,6 @@ impl ShardHost {
     /// The name or the count is not valid, this node serves the set already, or it has stopped.
     pub fn serve<O: ShardOwner>(
         &self,
-        router: Router,
         kv: Kv,
         name: &str,
         count: u32,
@@ -134,13 +144,9 @@ impl ShardHost {
             .spawn_essential("shard-duties", Arc::clone(&owner).run(program, duties));
         node.tasks
             .spawn_essential("shard-offer", offer::run(Arc::clone(node), kv, status));
-        nested::serve(&router, node, &self.service);
-        let service = Arc::clone(&self.service);
-        Ok(Shards {
-            owner,
-            router,
-            service,
-        })
+        self.calls.serve();
+        let calls = Arc::clone(&self.calls);
+        Ok(Shards { owner, calls })
     }
 
     fn add_set(&self, name: &str, count: u32) -> Result<Arc<SetStatus>, String> {
@@ -150,6 +156,6 @@ impl ShardHost {
                 "a set has 1 to {MAX_PARTITIONS_PER_TOPIC} shards, not {count}"
             ));
         }
-        self.service.add(&self.node.context, name, count)
+        self.calls.service.add(&self.node.context, name, count)
     }
 }

@@ -1,74 +1,88 @@
 //! Calls that the handler of one shard makes to the owner of another.
+//!
+//! Each method of a set has two handlers. The node's router has the one that all callers reach. A router that no network
+//! reaches has the other one, whose calls are [`Priority::Awaited`]. Only this module calls that router.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use rivven_cluster_client::requester::NodeRequester;
-use rivven_cluster_partitions::duty::DutySource;
-use rivven_cluster_runtime::{ServiceFuture, context::Context};
-use rivven_transport::{CallCtx, CallError, Method, Outcome, Rejection, Router, decode};
-use rivven_types::internal::{encoding, lock};
+use rivven_cluster_client::owner::{NestedCall, ShardId};
+use rivven_cluster_metadata::published::Published;
+use rivven_transport::{CallError, Caller, Outcome, Rejection, Router};
+use rivven_transport_rpc::internal::failures;
+use rivven_types::{Explain as _, Explanation, codes, internal::lock};
 
 use crate::status::ShardService;
 
-tokio::task_local! {
-    /// Whether a shard that moves waits for the current call.
-    static IS_AWAITED: bool;
-}
-
-/// Whether the current call comes from the handler of a shard that moves. A shard that moves too must admit it.
-pub(super) fn is_awaited() -> bool {
-    IS_AWAITED.try_with(|is_awaited| *is_awaited).unwrap_or(false)
+/// Claim of a call on a shard that moves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Priority {
+    /// The call goes to the next owner.
+    Ordinary,
+    /// The call comes from the handler of a shard that moves too, and waits for it. The shard must admit it.
+    Awaited,
 }
 
 /// Passes nested calls on to their methods on this node.
-pub(super) fn serve(router: &Router, node: &Arc<DutySource>, service: &Arc<ShardService>) {
-    // The node owns the router.
-    let node = Arc::downgrade(node);
-    let service = Arc::clone(service);
-    NodeRequester::serve_nested_calls(router, move |(set, number), (id, name), request, ctx| {
-        let node = node.upgrade();
-        let method = lock(&service.methods).get(&id).cloned();
-        async move {
-            let unknown = || {
-                Rejection::new(
-                    "unknown-method",
-                    format!("no set of shards on this node serves {name:?}"),
-                )
-            };
-            let node = node.ok_or_else(unknown)?;
-            let method = method.filter(|method| method.name == name).ok_or_else(unknown)?;
-            let is_moving = node
-                .published
-                .read(|state| state.map().topic_of(set)?.partition(number)?.hand_over_to());
-            let call = (method.call)(Arc::clone(&node.context), request, ctx);
-            IS_AWAITED.scope(is_moving.is_some(), call).await
-        }
-    });
+#[derive(Debug)]
+pub(super) struct NestedCalls {
+    /// Router of the node.
+    pub(super) router: Router,
+    /// Handlers of the calls with [`Priority::Awaited`].
+    pub(super) awaited: Router,
+    pub(super) service: Arc<ShardService>,
+    published: Arc<Published>,
 }
 
-/// Calls `M` through this node's router, so that it is admitted and run like any other call.
-pub(super) fn call_here<M: Method>(
-    context: Arc<Context>,
-    request: Bytes,
-    ctx: CallCtx,
-) -> ServiceFuture<'static, Result<Bytes, Rejection>> {
-    Box::pin(async move {
-        let request = decode::prefix(&request)
-            .map_err(|error| Rejection::new("malformed-request", format!("{}: {error}", M::NAME)))?;
-        match context
-            .transport
-            .call::<M>(context.local.node, &request, ctx)
-            .await
-        {
-            Ok(response) => encoding::to_vec(&response)
-                .map(Bytes::from)
-                .map_err(Rejection::maybe_executed),
-            Err(CallError::Rejected(rejection)) => Err(rejection),
-            Err(error) if error.outcome() == Outcome::NotDone => {
-                Err(Rejection::new(error.code(), error.to_string()))
-            }
-            Err(error) => Err(Rejection::maybe_executed(error)),
-        }
+impl NestedCalls {
+    pub(super) fn new(router: &Router, published: &Arc<Published>) -> Arc<Self> {
+        Arc::new(Self {
+            router: router.clone(),
+            awaited: router.with_own_handlers(),
+            service: Arc::default(),
+            published: Arc::clone(published),
+        })
+    }
+
+    /// Answers nested calls, as long as `self` exists.
+    pub(super) fn serve(self: &Arc<Self>) {
+        let weak = Arc::downgrade(self);
+        self.router.register::<NestedCall, _, _>(move |caller, request| {
+            pass_on(Weak::clone(&weak), caller, request)
+        });
+    }
+
+    fn is_moving(&self, (set, number): ShardId) -> bool {
+        let successor = self
+            .published
+            .read(|state| state.map().topic_of(set)?.partition(number)?.hand_over_to());
+        successor.is_some()
+    }
+}
+
+/// Runs the method of a nested call, which is admitted like any other call.
+async fn pass_on(
+    calls: Weak<NestedCalls>,
+    caller: Caller,
+    (from, id, name, request): (ShardId, u16, String, Bytes),
+) -> Result<Bytes, Rejection> {
+    let unknown = || {
+        Explanation::new(
+            codes::UNKNOWN_METHOD,
+            format!("no set of shards on this node serves {name:?}"),
+        )
+    };
+    let calls = calls.upgrade().ok_or_else(unknown)?;
+    let method = lock(&calls.service.methods).get(&id).map(|method| method.spec);
+    let method = method.filter(|method| method.name == name).ok_or_else(unknown)?;
+    let router = match calls.is_moving(from) {
+        true => &calls.awaited,
+        false => &calls.router,
+    };
+    let answer = router.call_here(caller, method, request).await;
+    answer.map_err(|error| match failures::for_program(error) {
+        CallError::Rejected(rejection) => rejection,
+        error if error.outcome() == Outcome::NotDone => error.explain().into(),
+        error => Rejection::maybe_executed(error),
     })
 }

@@ -8,14 +8,11 @@ use rivven_cluster_metadata::machine::ClusterState;
 use rivven_cluster_partitions::duty::DutySource;
 use rivven_cluster_runtime::{raft_handle::RaftHandle, status::Stage};
 use rivven_partition::{PartitionError, Start, TopicSpec};
-use rivven_raft::{Consistency, features::RIVVEN_FEATURE};
-use rivven_types::internal::lock;
+use rivven_raft::Consistency;
+use rivven_types::{Explain as _, Explanation, internal::lock};
 use tokio::time::sleep;
 
-use crate::status::SetStatus;
-
-/// Level of the feature `rivven` from which on all members know shards.
-const LEVEL: u32 = 9;
+use crate::status::{SetStatus, Unserved};
 
 /// Interval at which the set and the key are checked, since an operator can delete either. The check sends nothing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -28,7 +25,7 @@ enum Step {
     Nothing,
     Create,
     /// The set cannot be served, for this reason.
-    Refuse(String),
+    Refuse(Unserved),
     Declare,
     /// Deletes the key of a process that has ended.
     Forget {
@@ -56,7 +53,7 @@ pub(super) async fn run(node: Arc<DutySource>, kv: Kv, set: Arc<SetStatus>) {
 }
 
 /// Takes one step. Returns whether another one may be due.
-async fn step(node: &Arc<DutySource>, kv: &Kv, set: &SetStatus) -> Result<bool, String> {
+async fn step(node: &Arc<DutySource>, kv: &Kv, set: &SetStatus) -> Result<bool, Unserved> {
     let me = node.context.start();
     let name = set.name.as_ref();
     let read = node
@@ -68,11 +65,6 @@ async fn step(node: &Arc<DutySource>, kv: &Kv, set: &SetStatus) -> Result<bool, 
     let written = match read.value {
         Step::Nothing => return Ok(false),
         Step::Refuse(reason) => return Err(reason),
-        Step::Create if !node.raft.has_level(LEVEL).await => {
-            return Err(format!(
-                "upgrade all nodes, and then run `rivven-node feature finalize {RIVVEN_FEATURE} {LEVEL}`"
-            ));
-        }
         Step::Create => {
             let spec = TopicSpec::new(set.count)
                 .replication_factor(1)
@@ -85,12 +77,18 @@ async fn step(node: &Arc<DutySource>, kv: &Kv, set: &SetStatus) -> Result<bool, 
             }
         }
         Step::Declare => {
-            let value = serde_json::to_vec(&me).map_err(|error| error.to_string())?;
+            let value = serde_json::to_vec(&me).map_err(|error| Unserved {
+                cause: error.to_string(),
+                remedy: None,
+            })?;
             kv.put(servers::key(name, me.node), value).await.map(drop)
         }
         Step::Forget { key, revision } => kv.swap(&key, Some(revision), None).await.map(drop),
     };
-    written.map(|()| true).map_err(|error| error.to_string())
+    written.map(|()| true).map_err(|error| {
+        let Explanation { cause, remedy, .. } = error.explain();
+        Unserved { cause, remedy }
+    })
 }
 
 fn decide(state: &ClusterState, set: &SetStatus, me: Start) -> Step {
@@ -99,7 +97,10 @@ fn decide(state: &ClusterState, set: &SetStatus, me: Start) -> Step {
         return Step::Create;
     };
     if !found.is_shard_set() {
-        return Step::Refuse("a topic has this name; give the set another one".into());
+        return Step::Refuse(Unserved {
+            cause: "a topic has this name".into(),
+            remedy: Some("give the set another one".into()),
+        });
     }
     let key = servers::key(set.name.as_ref(), me.node);
     let own = state
@@ -112,11 +113,14 @@ fn decide(state: &ClusterState, set: &SetStatus, me: Start) -> Step {
             let revision = entry.mod_revision;
             return Step::Forget { key, revision };
         }
-        return Step::Refuse(format!(
-            "the set has {} shards, and this program asks for {}; use that count, or a set with another name",
-            found.partition_count(),
-            set.count
-        ));
+        let count = found.partition_count();
+        return Step::Refuse(Unserved {
+            cause: format!(
+                "the set has {count} shards, and this program asks for {}",
+                set.count
+            ),
+            remedy: Some("use that count, or a set with another name".into()),
+        });
     }
     if own.is_none() && servers::is_current(map, me) {
         return Step::Declare;

@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
-use rivven_cluster_client::{Lapsed, requester::NodeRequester};
+use rivven_cluster_client::{OwnerMethod, owner::in_shard};
 use rivven_cluster_metadata::published::Published;
 use rivven_cluster_partitions::{Duties, Duty, Lead, Release, ReportError, duty::DutySource};
 use rivven_cluster_runtime::{context::Context, status::Stage};
 use rivven_transport::{Lifecycle, Rejection, TaskGroup};
-use rivven_types::internal::lock;
+use rivven_types::{Explanation, codes, internal::lock};
 use tokio::{
     sync::{oneshot, watch},
     task::JoinHandle,
@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use super::{
-    nested,
+    nested::Priority,
     program::{Shard, ShardOwner},
     status::SetStatus,
 };
@@ -195,29 +195,29 @@ impl<D: Send + Sync + 'static> Owner<D> {
         }
     }
 
-    /// Runs `handler` of the method `name` with the data of shard `number`, if this node owns it. The outer error is
-    /// the node's, and the inner one the handler's.
-    pub(super) async fn call<T, F: Future<Output = Result<T, Rejection>>>(
+    /// Runs `handler` with the data of the shard of `request`, if this node owns it. The outer error is the node's, and
+    /// the inner one the handler's.
+    pub(super) async fn call<M: OwnerMethod, F: Future<Output = Result<M::Response, Rejection>>>(
         &self,
-        number: u32,
-        name: &'static str,
-        handler: impl FnOnce(Arc<D>) -> F,
-    ) -> Result<Result<T, Rejection>, Rejection> {
+        request: M::Request,
+        priority: Priority,
+        handler: impl FnOnce(Arc<D>, M::Request) -> F,
+    ) -> Result<Result<M::Response, Rejection>, Rejection> {
+        let number = rivven_hashring::key_partition(M::key(&request).as_ref(), self.status.count);
         let found = self.open.borrow().get(&number).cloned();
         let open = match found {
             Some(open) => open,
             None => self.await_gain(number).await?,
         };
-        let awaited = || nested::is_awaited().then(|| open.awaited_calls.begin(name))?;
-        let work = open
-            .calls
-            .begin(name)
-            .or_else(awaited)
-            .ok_or(Lapsed::Superseded)?;
+        let work = open.calls.begin(M::NAME).or_else(|| match priority {
+            Priority::Ordinary => None,
+            Priority::Awaited => open.awaited_calls.begin(M::NAME),
+        });
+        let work = work.ok_or_else(|| self.not_owned(number))?;
         open.lead.check()?;
         let answer = tokio::select! {
             biased;
-            answer = NodeRequester::in_shard((open.lead.replica().topic_id, number), handler(Arc::clone(&open.data))) => answer,
+            answer = in_shard((open.lead.replica().topic_id, number), handler(Arc::clone(&open.data), request)) => answer,
             () = work.cut() => return Err(Rejection::maybe_executed("the shard has moved, and the handler has not ended in time")),
         };
         // The handler may have taken so long that another node owns the shard.
@@ -230,7 +230,7 @@ impl<D: Send + Sync + 'static> Owner<D> {
     }
 
     /// Waits briefly for a shard that this node is about to open. Any other call must go to the owner at once.
-    async fn await_gain(&self, number: u32) -> Result<Arc<Open<D>>, Lapsed> {
+    async fn await_gain(&self, number: u32) -> Result<Arc<Open<D>>, Rejection> {
         let is_gaining = self.published.read(|state| {
             let set = state.map().topic(self.status.name.as_ref());
             let shard = set.and_then(|set| set.partition(number));
@@ -239,12 +239,32 @@ impl<D: Send + Sync + 'static> Owner<D> {
             })
         });
         if !is_gaining {
-            return Err(Lapsed::Superseded);
+            return Err(self.not_owned(number));
         }
         let mut open = self.open.subscribe();
         let opened = timeout(GAIN_WAIT, open.wait_for(|all| all.contains_key(&number))).await;
         let found = opened.ok().and_then(|all| all.ok()?.get(&number).cloned());
-        found.ok_or(Lapsed::NotOpen)
+        found.ok_or_else(|| {
+            let cause = format!(
+                "the owner in {} has not gained its shard in time",
+                self.status.name
+            );
+            Explanation::new(codes::NOT_OPEN, cause)
+                .with_remedy("see `rivven-node status`")
+                .into()
+        })
+    }
+
+    /// Refusal of a call for the shard `number`, after which the caller looks for the owner until its deadline.
+    fn not_owned(&self, number: u32) -> Rejection {
+        let set = &self.status.name;
+        let cause = format!("the called node does not own shard {number} of {set}");
+        let remedy = format!(
+            "check that the call names the set {set}, which serves this method, and see `rivven-node status`"
+        );
+        Explanation::new(codes::LEADERSHIP_SUPERSEDED, cause)
+            .with_remedy(remedy)
+            .into()
     }
 }
 

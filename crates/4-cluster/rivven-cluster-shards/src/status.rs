@@ -6,16 +6,22 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use rivven_cluster_runtime::{
     ProblemKind, Service, ServiceBudget, ServiceFinding, ServiceFuture, ServiceReport, context::Context,
 };
 use rivven_partition::TopicName;
-use rivven_transport::{CallCtx, Lifecycle, Rejection};
+use rivven_transport::{Lifecycle, MethodSpec};
 use rivven_types::internal::lock;
 
 /// Time that the shards without a successor get to close at a shutdown.
 const CLOSE_TIME: Duration = Duration::from_secs(30);
+
+/// Reason why this node does not serve a set.
+#[derive(Debug)]
+pub(crate) struct Unserved {
+    pub(crate) cause: String,
+    pub(crate) remedy: Option<String>,
+}
 
 /// State of one set on this node.
 #[derive(Debug)]
@@ -27,7 +33,7 @@ pub(crate) struct SetStatus {
     /// Shards that take calls.
     pub(crate) open: Mutex<BTreeSet<u32>>,
     /// Reason why this node does not serve the set.
-    pub(crate) refusal: Mutex<Option<String>>,
+    pub(crate) refusal: Mutex<Option<Unserved>>,
     /// Last error of each shard that the program fails to gain.
     pub(crate) failures: Mutex<BTreeMap<u32, String>>,
     /// Description of the last work that a shutdown has cut in this set.
@@ -35,18 +41,26 @@ pub(crate) struct SetStatus {
 }
 
 impl SetStatus {
-    fn problem(&self) -> Option<String> {
+    fn finding(&self) -> Option<ServiceFinding> {
         let name = &self.name;
         if let Some(refusal) = &*lock(&self.refusal) {
-            return Some(format!("this node does not serve the shards {name}: {refusal}"));
+            let cause = format!("this node does not serve the shards {name}: {}", refusal.cause);
+            let finding = ServiceFinding::of(ProblemKind::ShardsNotServed, cause);
+            return Some(match &refusal.remedy {
+                Some(remedy) => finding.with_remedy(remedy),
+                None => finding,
+            });
         }
         let failures = lock(&self.failures);
         let (number, error) = failures.first_key_value()?;
-        Some(format!(
-            "the program fails to gain {} shards of {name}, such as {number}, so their calls fail: {error}; remove the \
-             cause, or drain this node",
+        let cause = format!(
+            "the program fails to gain {} shards of {name}, such as {number}, so their calls fail: {error}",
             failures.len()
-        ))
+        );
+        Some(
+            ServiceFinding::of(ProblemKind::ShardsNotServed, cause)
+                .with_remedy("remove the cause, or drain this node"),
+        )
     }
 }
 
@@ -59,15 +73,11 @@ pub(crate) struct ShardService {
     pub(crate) methods: Mutex<BTreeMap<u16, ServedMethod>>,
 }
 
-/// Function that calls a method on this node, with an encoded request.
-type LocalCall = fn(Arc<Context>, Bytes, CallCtx) -> ServiceFuture<'static, Result<Bytes, Rejection>>;
-
 /// Method of a set of shards.
 #[derive(Clone, Debug)]
 pub(crate) struct ServedMethod {
     pub(crate) set: TopicName,
-    pub(crate) name: &'static str,
-    pub(crate) call: LocalCall,
+    pub(crate) spec: MethodSpec,
 }
 
 impl ShardService {
@@ -82,7 +92,7 @@ impl ShardService {
             return Err("this node serves the set already; keep the first handle".into());
         }
         if sets.is_empty() {
-            let added = context.services.add(Arc::clone(self) as Arc<dyn Service>, false);
+            let added = context.services.add(Arc::clone(self) as Arc<dyn Service>);
             added.map_err(|error| error.to_string())?;
         }
         let set = Arc::new(SetStatus {
@@ -120,8 +130,7 @@ impl Service for ShardService {
                 set.count.to_string(),
                 owned.to_string(),
             ]);
-            let finding = |message| ServiceFinding::of(ProblemKind::ShardsNotServed, message);
-            report.findings.extend(set.problem().map(finding));
+            report.findings.extend(set.finding());
         }
         report
     }

@@ -6,7 +6,7 @@ use rivven_types::explain;
 use crate::{ReadError, WriteError};
 
 /// Size limit in bytes of the name of a lock or an election.
-pub const MAX_LOCK_NAME_BYTES: usize = 200;
+pub(super) const MAX_LOCK_NAME_BYTES: usize = 200;
 
 /// Failure to acquire a lock or to win an election. Nothing is left behind for longer than the time to live.
 #[derive(Debug, thiserror::Error)]

@@ -19,12 +19,6 @@ use rivven_types::{ClusterId, NodeId};
 use crate::Cluster;
 
 impl Cluster {
-    /// Whether quotas of clients apply, which needs level 4 of the feature `rivven`.
-    #[must_use]
-    pub fn limits_clients(&self) -> bool {
-        quotas::limits_clients(self.raft())
-    }
-
     /// Use and quota of each client, as this node has applied them.
     ///
     /// # Errors
@@ -43,8 +37,6 @@ impl Cluster {
     }
 
     /// Asks all members for their certificates and the authorities that they trust.
-    ///
-    /// An error with the code `unknown-method` means that the member runs an earlier release.
     pub async fn trust(&self) -> BTreeMap<NodeId, Result<MemberTrust, CallError>> {
         authorities::change::trust(self.raft(), &self.0.context).await
     }
@@ -71,7 +63,7 @@ impl Cluster {
 
     /// Revokes the join token that is displayed as `id`. A certificate that was already obtained with it stays valid.
     ///
-    /// Needs level 3 of the feature `rivven`. Cancel safety: a dropped future may have revoked it.
+    /// Cancel safety: a dropped future may have revoked it.
     ///
     /// # Errors
     /// [`JoinTokenError::Refused`] with [`TokenRefusal::Unknown`](crate::join::TokenRefusal::Unknown) if there is no
@@ -82,7 +74,7 @@ impl Cluster {
 
     /// Creates a token for the HTTP API of every node. Its secret is returned once; the cluster keeps only a hash.
     ///
-    /// Needs level 4 of the feature `rivven`. Cancel safety: a dropped future may have created it.
+    /// Cancel safety: a dropped future may have created it.
     ///
     /// # Errors
     /// [`ApiTokenError`].
@@ -128,8 +120,8 @@ impl Cluster {
     /// Revokes certificates: every member closes their connections at once and refuses new ones. Returns the number
     /// of the revocation.
     ///
-    /// Returns once a certificate that is issued later has a later date, so after a second at most. Needs level 3 of
-    /// the feature `rivven`. Cancel safety: a dropped future may have revoked them.
+    /// Returns once a certificate that is issued later has a later date, so after a second at most.
+    /// Cancel safety: a dropped future may have revoked them.
     ///
     /// # Errors
     /// [`RevokeError`].
@@ -148,9 +140,9 @@ impl Cluster {
     /// Checks that [`Self::revoke_removed`] would succeed for `node`, for a caller that removes the node first.
     ///
     /// # Errors
-    /// [`RevokeRefusal::Full`](crate::access::RevokeRefusal::Full), or the feature level is too low.
-    pub async fn check_revoke_removed(&self, node: NodeId) -> Result<(), RevokeError> {
-        revocation::check_revoke_removed(self.raft(), &self.0.published, node).await
+    /// [`RevokeRefusal::Full`](crate::access::RevokeRefusal::Full).
+    pub fn check_revoke_removed(&self, node: NodeId) -> Result<(), RevokeError> {
+        revocation::check_revoke_removed(&self.0.published, node)
     }
 
     /// Deletes a revocation, so that its certificates are accepted again.

@@ -22,7 +22,7 @@ impl WeakCluster {
     /// to record it. A replica that this node does not hold is ignored.
     ///
     /// # Errors
-    /// [`ReportError::LevelNotFinalized`], [`ReportError::Unknown`] after five seconds, or [`ReportError::Stopped`].
+    /// [`ReportError::Unknown`] after five seconds, or [`ReportError::Stopped`].
     pub fn fail_replica<R: Into<(TopicId, u32)>>(
         &self,
         replica: R,

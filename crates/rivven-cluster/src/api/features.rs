@@ -1,6 +1,7 @@
 //! Feature levels: the log formats that the cluster may use, limited to those that every member understands.
 
 use rivven_raft::features::{FeatureView, FinalizeError};
+use rivven_types::explain;
 
 use crate::Cluster;
 
@@ -9,7 +10,6 @@ use crate::Cluster;
 #[non_exhaustive]
 pub enum FeatureError {
     /// The cluster is not founded yet, or this node is stopping. Not done; wait, or ask another node.
-    #[error("this node cannot read the feature levels: {cause}")]
     NotReady {
         /// Condition that the node waits for.
         cause: String,
@@ -19,14 +19,10 @@ pub enum FeatureError {
     Finalize(#[from] FinalizeError),
 }
 
-impl FeatureError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::NotReady { .. } => "not-ready",
-            Self::Finalize(error) => error.code(),
-        }
+explain! {
+    impl FeatureError -> &'static str {
+        Self::NotReady { cause } => NOT_READY("this node cannot read the feature levels: {cause}"),
+        Self::Finalize(error) => from(error),
     }
 }
 

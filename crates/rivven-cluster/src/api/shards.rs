@@ -20,7 +20,7 @@ impl Cluster {
         count: u32,
         owner: O,
     ) -> Result<Shards<O::Data>, StartError> {
-        self.0.shards.serve(self.router(), self.kv(), name, count, owner)
+        self.0.shards.serve(self.kv(), name, count, owner)
     }
 
     /// [`Requester::call_owner`] from this node, which need not serve the set.

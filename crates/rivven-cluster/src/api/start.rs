@@ -7,10 +7,7 @@ use rivven_cluster_partitions::{
     data_plane::{AnyPlane, Driver},
     registration::DataPlaneKind,
 };
-use rivven_cluster_runtime::{
-    Service, ServiceNode, StartError,
-    bootstrap::{HostParts, Hosting},
-};
+use rivven_cluster_runtime::{Service, ServiceNode, StartError, bootstrap::HostParts};
 
 use crate::{
     Cluster, DataPlane, WeakCluster, data_plane::Erased, duties::MetadataOnly, node::LocalNode, states,
@@ -43,14 +40,14 @@ impl<D> fmt::Debug for ClusterBuilder<D> {
     }
 }
 
-impl Hosting for Cluster {
-    fn host_states(&self, names: Vec<String>) -> HostParts {
+impl Cluster {
+    /// Notes the `names` of the replicated states that the program runs, and returns the parts that they need.
+    #[doc(hidden)]
+    pub fn host_states(&self, names: Vec<String>) -> HostParts {
         self.0.hosted_states.get_or_init(|| names);
         self.0.host_parts()
     }
-}
 
-impl Cluster {
     /// Begins the settings of a node that runs more than keys and partitions.
     pub const fn builder(config: ClusterConfig) -> ClusterBuilder {
         ClusterBuilder {
@@ -146,10 +143,10 @@ impl<D: DataPlane> ClusterBuilder<D> {
         let cluster = Cluster(node);
         let node = &cluster.0;
         let node_id = cluster.node_id();
-        #[cfg(feature = "simulation")]
-        let observer = crate::simulation::started(&cluster);
-        #[cfg(not(feature = "simulation"))]
-        let observer = None;
+        let observer = cfg_select! {
+            feature = "simulation" => { crate::simulation::started(&cluster) }
+            _ => { None }
+        };
         if let Some(host) = node.plane() {
             let driver = Driver::new(host, &node.duties, observer);
             plane.started(&cluster.downgrade()).await;

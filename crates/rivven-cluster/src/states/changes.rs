@@ -3,11 +3,11 @@
 //! status does not justify.
 
 use rivven_cluster_metadata::states::StateChange;
+use rivven_types::{Code, Explanation, codes};
 
 use super::list::Replicas;
 use crate::{
     Cluster, ClusterHealth, NodeId, WriteError,
-    keys::Refusal,
     membership::{MemberChange, MembershipError},
     monitoring::{StateCondition, StateStatus},
 };
@@ -56,10 +56,12 @@ impl Cluster {
         let replicas = replicas(&health, name)?;
         let may_run = |node: &NodeId| replicas.get(node).is_none_or(|replica| !is_missing(replica));
         if let Some(node) = members(&health).find(may_run) {
-            let message = format!(
-                "node {node} may still run state {name}; first run a program without it on every node"
-            );
-            return Err(refused("state-in-use", message));
+            let cause = format!("node {node} may still run state {name}");
+            return Err(refused(
+                codes::STATE_IN_USE,
+                cause,
+                "first run a program without it on every node",
+            ));
         }
         self.change_state(name, StateChange::Delete).await
     }
@@ -103,26 +105,25 @@ impl Cluster {
 /// every member has answered.
 fn check_failed(health: &ClusterHealth, name: &str, index: u64) -> Result<(), WriteError> {
     let replicas = replicas(health, name)?;
-    let message = if let Some((node, _)) = replicas.iter().find(|(_, replica)| replica.index >= index) {
-        format!(
-            "node {node} is past command {index} of state {name}, so replicas that fail there are refilled from it; wait, \
-             or deploy its program on the others"
-        )
-    } else if replicas
+    let not_failed = |cause, remedy| Err(refused(codes::COMMAND_NOT_FAILED, cause, remedy));
+    if let Some((node, _)) = replicas.iter().find(|(_, replica)| replica.index >= index) {
+        let cause = format!(
+            "node {node} is past command {index} of state {name}, so replicas that fail there are refilled from it"
+        );
+        return not_failed(cause, "wait, or deploy its program on the others");
+    }
+    if replicas
         .values()
         .all(|replica| replica.failed_index != Some(index))
     {
-        format!(
-            "no replica of state {name} has failed at command {index}; `rivven-node status` names the index"
-        )
-    } else if let Some(node) = members(health).find(|node| !replicas.contains_key(node)) {
-        format!(
-            "node {node} does not answer, and may have acknowledged command {index}; start it, or remove it"
-        )
-    } else {
-        return Ok(());
-    };
-    Err(refused("command-not-failed", message))
+        let cause = format!("no replica of state {name} has failed at command {index}");
+        return not_failed(cause, "`rivven-node status` names the index");
+    }
+    if let Some(node) = members(health).find(|node| !replicas.contains_key(node)) {
+        let cause = format!("node {node} does not answer, and may have acknowledged command {index}");
+        return not_failed(cause, "start it, or remove it");
+    }
+    Ok(())
 }
 
 /// Returns an error if some node may have applied the command `index` earlier, and reported success to the caller. That
@@ -137,11 +138,13 @@ fn check_unacknowledged(replicas: &Replicas<'_>, name: &str, index: u64) -> Resu
                 .may_have_acknowledged
                 .is_none_or(|highest| highest >= index)
         {
-            let message = format!(
-                "node {node} may have acknowledged command {index} of state {name}, and later ones; deploy a program that \
-                 applies it, or give it up with `rivven-node state skip {name} {index} --lose-acknowledged`"
+            let cause =
+                format!("node {node} may have acknowledged command {index} of state {name}, and later ones");
+            let remedy = format!(
+                "deploy a program that applies it, or give it up with `rivven-node state skip {name} {index} \
+                 --lose-acknowledged`"
             );
-            return Err(refused("command-acknowledged", message));
+            return Err(refused(codes::COMMAND_ACKNOWLEDGED, cause, &remedy));
         }
     }
     Ok(())
@@ -154,8 +157,12 @@ fn replicas<'a>(health: &'a ClusterHealth, name: &str) -> Result<Replicas<'a>, W
     });
     let replicas = Replicas::from_iter(replicas);
     if replicas.is_empty() {
-        let message = format!("the cluster has no state {name:?}; `rivven-node status` lists its states");
-        return Err(refused("state-unknown", message));
+        let cause = format!("the cluster has no state {name:?}");
+        return Err(refused(
+            codes::STATE_UNKNOWN,
+            cause,
+            "`rivven-node status` lists its states",
+        ));
     }
     Ok(replicas)
 }
@@ -168,8 +175,8 @@ fn is_missing(replica: &StateStatus) -> bool {
     replica.condition == StateCondition::Missing
 }
 
-fn refused(code: &str, message: String) -> WriteError {
-    WriteError::Refused(Refusal::new(code, message))
+fn refused(code: Code, cause: String, remedy: &str) -> WriteError {
+    WriteError::Refused(Explanation::new(code, cause).with_remedy(remedy).into())
 }
 
 #[cfg(test)]

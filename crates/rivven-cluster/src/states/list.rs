@@ -36,6 +36,10 @@ impl StateList {
 }
 
 impl Service for StateList {
+    fn is_required(&self) -> bool {
+        true
+    }
+
     fn name(&self) -> &str {
         "rivven-state-list"
     }

@@ -9,6 +9,7 @@ use std::{
 use futures_util::{StreamExt as _, stream::FuturesOrdered};
 use rivven_cluster_runtime::bootstrap::{HostParts, Locate};
 use rivven_transport::{CallCtx, Caller, Rejection, identity::Role};
+use rivven_types::codes;
 
 use crate::NodeId;
 
@@ -29,7 +30,7 @@ pub(crate) fn serve(node: &Arc<HostParts>) {
 /// client repeats this call while it waits for the result of a request. If the answer changes, the client abandons the
 /// request.
 async fn locate(node: Weak<HostParts>, caller: Caller) -> Result<NodeId, Rejection> {
-    let none = || Rejection::new("unknown-method", "the program of this node runs no states");
+    let none = || Rejection::new(codes::UNKNOWN_METHOD, "the program of this node runs no states");
     // This node runs no states, so it asks the other members on behalf of a client. If the caller is a member, refuse
     // instead: a member only wants to know whether this node itself runs states.
     let node = node.upgrade().filter(|_| caller.role != Some(Role::Node));

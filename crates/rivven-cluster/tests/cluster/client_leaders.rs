@@ -21,8 +21,6 @@ const GRACE: Duration = Duration::from_secs(1);
 methods! {
     /// Does what the text says, if the node leads partition 0 of `orders`. Returns the id of the node.
     Do = 0x8000, "test.do", Client, 16 => 16, String => NodeId, Roles::ANY;
-    /// Id of the call that nodes of commit `210dbfa` lack.
-    FollowLeaders = 0x0230, "cluster.follow-leaders", Client, 16 => 16, () => (), Roles::ANY;
 }
 
 /// Serves [`Do`], and notes each execution in `done`.
@@ -253,30 +251,4 @@ async fn a_client_that_watches_a_thousand_topics_writes_and_follows_a_fail_over(
     for node in nodes {
         node.kill().await;
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn topics_take_turns_at_a_node_of_the_previous_release() {
-    let hosts = new_rig(1);
-    let nodes = hosts.start_all().await;
-    nodes[0].router().unregister::<FollowLeaders>();
-    let client = hosts.client_of(&[1]).await;
-    let watches = watch_many(&nodes, &client, 300).await;
-    check_free_calls(&client).await;
-
-    let deleted = Vec::from_iter((0..300).step_by(10));
-    for number in &deleted {
-        nodes[0]
-            .partitions()
-            .delete_topic(&format!("topic-{number}"))
-            .await
-            .unwrap();
-    }
-    let has_ended = |number: &usize| watches[*number].current().partition_count() == 0;
-    eventually(&nodes, "the watches show the deletions", || {
-        deleted.iter().all(has_ended)
-    })
-    .await;
-    client.shutdown().await;
-    nodes[0].kill().await;
 }

@@ -50,10 +50,6 @@ async fn a_follower_relays_with_the_permissions_and_the_name_of_the_client() {
         nodes.push(Cluster::start(config).await.unwrap());
     }
     ready(&nodes).await;
-    eventually(&nodes, "quotas apply", || {
-        nodes.iter().all(Cluster::limits_clients)
-    })
-    .await;
     let client = client_without(&hosts, nodes[0].status().controller.unwrap()).await;
     let kv = client.kv().with_timeout(TIMEOUT);
 
@@ -115,10 +111,6 @@ async fn a_follower_relays_with_the_permissions_and_the_name_of_the_client() {
 async fn renewals_do_not_wait_behind_the_writes_of_a_client_over_its_rate() {
     let hosts = new_rig(3);
     let nodes = hosts.start_all().await;
-    eventually(&nodes, "quotas apply", || {
-        nodes.iter().all(Cluster::limits_clients)
-    })
-    .await;
     let rate = [("client-requests-per-second".into(), Some("100".into()))];
     nodes[0].partitions().configure(rate.into()).await.unwrap();
     let relayed = client_without(&hosts, nodes[0].status().controller.unwrap()).await;

@@ -63,7 +63,7 @@ async fn founders_by_count_find_each_other_through_any_node_and_others_join() {
     let start = async |node: u64, peers: &[u64]| {
         let mut config = hosts.config(node);
         config.raft.peers = peers.iter().map(|peer| hosts.quic(*peer).into()).collect();
-        config.founding.founders = Some(3);
+        config.raft.founders = Some(3);
         Cluster::start(config).await.unwrap()
     };
     let mut nodes = vec![start(4, &[3]).await, start(2, &[1, 2]).await, start(1, &[]).await];
@@ -99,7 +99,7 @@ async fn a_name_that_leads_only_home_founds_nothing_until_the_node_is_counted() 
     assert!(node[0].status().founding_id.is_none());
     node[0].shutdown().await;
     drop(node);
-    config.founding.founders = Some(1);
+    config.raft.founders = Some(1);
     ready(&[Cluster::start(config).await.unwrap()]).await;
 }
 

@@ -28,7 +28,6 @@ mod moving;
 mod one_node;
 mod recover;
 mod revocation;
-mod settings;
 mod sick_plane;
 mod singletons;
 mod sizes;

@@ -107,7 +107,7 @@ async fn a_backup_is_made_at_once(node: &Cluster) -> SavedBackup {
     })
     .await;
     let saved = saved.unwrap();
-    let report = offline::verify_backup(&saved.file).unwrap();
+    let report = offline::verify_backup(&saved.file, offline::Signer::Any).unwrap();
     assert_eq!((report.bytes, report.last.index), (saved.bytes, saved.last_index));
     saved
 }

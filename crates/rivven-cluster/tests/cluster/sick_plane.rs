@@ -158,9 +158,7 @@ impl Group {
             planes.push(plane);
         }
         ready(&nodes).await;
-        let group = Self { hosts, nodes, planes };
-        group.nodes[0].finalize_feature("rivven", 6).await.unwrap();
-        group
+        Self { hosts, nodes, planes }
     }
 
     /// Starts a node that has stopped.

@@ -33,12 +33,12 @@ async fn a_missing_founder_is_one_finding() {
 async fn founders_that_disagree_are_the_cause_of_a_missing_founding() {
     let mut rig = Rig::simulated(3);
     for (node, founders) in [(1, 3), (2, 3), (3, 4)] {
-        rig.config_mut(node).founding.founders = Some(founders);
+        rig.config_mut(node).raft.founders = Some(founders);
         rig.boot(node).await;
     }
     let found = rig.finds(1, ProblemKind::FoundersDiffer).await;
     assert_eq!(found.state, HealthState::Unhealthy);
-    rig.config_mut(3).founding.founders = Some(3);
+    rig.config_mut(3).raft.founders = Some(3);
     rig.restart(3).await;
     rig.healthy().await;
 }

@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, join_all};
 use rivven_cluster::{Client, NodeId, identity::Role, keys::Lifetime, simulation};
 use rivven_transport_rpc::{
     BootEpoch, CallCtx, CallError, InstanceId, LinkEstimate, LocalIdentity, MethodSpec, Network, PeerAddr,
-    PeerIdentity, PeerStatus, Router, TransferPipe, TransferSpec, Transport, internal::TransportParts as _,
+    PeerIdentity, PeerStatus, Router, TransferPipe, TransferSpec, Transport,
 };
 use tokio::time::{Instant, sleep};
 

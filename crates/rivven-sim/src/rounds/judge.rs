@@ -14,7 +14,7 @@ use rivven_cluster::{
     monitoring::HealthFinding,
     topics::{PartitionMap, Topic},
 };
-use rivven_types::NodeId;
+use rivven_types::{NodeId, codes};
 
 use crate::{Fault, faults::Sickness, machine::Machine};
 
@@ -76,7 +76,7 @@ impl Cause {
         let code = finding.code.as_str();
         match self {
             // To the asked node, a node behind a cut link looks like one that is down.
-            Self::Down | Self::Link => code == "member-unreachable",
+            Self::Down | Self::Link => code == codes::MEMBER_UNREACHABLE,
             Self::Disk => code.starts_with("disk-"),
         }
     }

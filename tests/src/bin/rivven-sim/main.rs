@@ -24,7 +24,9 @@ use rivven_tests::sim::{
     scenario,
 };
 use tokio::time::Instant;
-use tracing_subscriber::{EnvFilter, fmt::format::Writer};
+use tracing_subscriber::{
+    filter::Targets, fmt::format::Writer, layer::SubscriberExt as _, util::SubscriberInitExt as _,
+};
 
 /// Messages of all panics, including caught ones.
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
@@ -147,12 +149,13 @@ fn show_logs() {
             START.get_or_init(Instant::now).elapsed().as_secs_f64()
         )
     }
-    if let Ok(filter) = EnvFilter::try_from_default_env() {
+    if let Ok(Ok(filter)) = std::env::var("RUST_LOG").map(|text| text.parse::<Targets>()) {
         let timer: fn(&mut Writer<'_>) -> std::fmt::Result = simulated_time;
-        let logs = tracing_subscriber::fmt()
-            .with_env_filter(filter)
-            .with_timer(timer);
-        logs.with_ansi(false).with_writer(std::io::stderr).init();
+        let logs = tracing_subscriber::fmt::layer()
+            .with_timer(timer)
+            .with_ansi(false)
+            .with_writer(std::io::stderr);
+        tracing_subscriber::registry().with(logs).with(filter).init();
     }
 }
 

@@ -10,6 +10,7 @@ use operator_scenarios::{
 use rivven_cluster::{
     Cluster, TopicSpec,
     advice::{Action, ActionKind},
+    lifecycle::BackupOptions,
     membership::{MemberChange, MemberOptions},
     offline,
     topics::{PlanOptions, TopicChange},
@@ -130,7 +131,7 @@ pub(super) async fn salvage(host: &Host<Program>) -> Result<Vec<Loss>> {
 
 pub(super) async fn save_backup(node: &Cluster, is_stale: bool) -> Result<(Arc<Vec<u8>>, Entry)> {
     let mut backup = match is_stale {
-        true => node.backup_stale(TIMEOUT).await?,
+        true => node.backup(BackupOptions::within(TIMEOUT).stale()).await?,
         false => node.backup(TIMEOUT).await?,
     };
     let mut bytes = Vec::new();
@@ -150,7 +151,8 @@ pub(super) async fn restore(host: &Host<Program>, backup: &[u8]) -> Result<()> {
         let file = dir.with_extension("backup");
         std::fs::write(&file, backup)?;
         config.data_dir = Some(dir);
-        Box::pin(offline::restore_from_any_signer(config, &file)).await?;
+        let mode = offline::RestoreMode::NewCluster(offline::Signer::Any);
+        Box::pin(offline::restore(config, &file, mode)).await?;
         Ok(())
     };
     host.offline(Volume::DataDir, restore).await

@@ -28,7 +28,7 @@ use rivven_admin::{AdminOptions, AdminService, AdminToken, HealthService, bind_a
 use rivven_cluster::{Cluster, ClusterConfig, transport::random_bytes};
 use rivven_log::{Log, LogOptions, SegmentStore};
 use tokio::{net::TcpListener, sync::oneshot};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::{filter::Targets, layer::SubscriberExt as _, util::SubscriberInitExt as _};
 
 use self::broker::{Broker, ENDPOINT};
 
@@ -55,9 +55,10 @@ async fn main() -> Result<()> {
         config,
         end_with_stdin,
     } = Command::parse();
-    let filter = EnvFilter::try_from_env("RIVVEN_LOG").unwrap_or_else(|_| "info,openraft=warn".into());
-    let log = tracing_subscriber::fmt().with_env_filter(filter);
-    log.with_ansi(false).init();
+    let filter = std::env::var("RIVVEN_LOG").unwrap_or_else(|_| "info,openraft=warn".into());
+    let filter: Targets = filter.parse().context("RIVVEN_LOG is no log filter")?;
+    let log = tracing_subscriber::fmt::layer().with_ansi(false);
+    tracing_subscriber::registry().with(log).with(filter).init();
 
     let mut config = ClusterConfig::from_yaml_file(config)?;
     i32::try_from(config.node_id).context("Kafka has no such broker id; choose a `node_id` below 2^31")?;

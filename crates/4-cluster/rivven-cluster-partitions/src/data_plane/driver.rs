@@ -122,7 +122,7 @@ impl Driver {
                 true = phase.wait_for(stops).map(|stops| stops.is_ok()), if serves => self.release_all(),
                 _ = tick.tick(), if serves => {
                     self.tick();
-                    self.leave_stranded().await;
+                    self.leave_stranded();
                 }
                 _ = conditions.changed() => self.note_failures(),
                 Some((key, outcome)) = self.calls.next() => self.finish(key, outcome),
@@ -166,12 +166,9 @@ impl Driver {
     }
 
     /// Gives up the leaderships that are cut from their replicas.
-    async fn leave_stranded(&mut self) {
+    fn leave_stranded(&mut self) {
         let Watchdog {
-            raft,
-            context,
-            assignments,
-            ..
+            context, assignments, ..
         } = &*self.watchdog;
         let led = self.replicas.iter().filter(|(_, held)| held.lead.is_some());
         // Not `Down`: that lasts only from one attempt to connect until the next.
@@ -181,7 +178,7 @@ impl Driver {
             led.map(|(key, _)| *key),
             is_cut,
         );
-        if due.is_empty() || !raft.records_replicas().await {
+        if due.is_empty() {
             return;
         }
         let reason = "its leader does not reach the other replicas, which take over";

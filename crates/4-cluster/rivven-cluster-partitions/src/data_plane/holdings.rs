@@ -19,6 +19,10 @@ pub(super) const FILE: &str = "holdings";
 /// so the replica always counts as lacking data.
 const UNKNOWN_END: Position = Position::new(LeaderEpoch(u64::MAX), u64::MAX);
 
+/// Extent that is recorded for a replica of which only this is known: it was not empty at the last start. Every
+/// position beyond the start reaches it.
+const FILLED: Extent = Extent::new(Position::EMPTY, Position::new(LeaderEpoch(0), 1));
+
 /// Positions up to which one replica holds data. Returned by `DataPlane::extent`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -110,7 +114,7 @@ impl Holdings {
                 grown_in,
                 since: found.boot_epoch,
             });
-            let is_end_known = lack.grown_in.is_none() && lack.extent != Extent::EMPTY;
+            let is_end_known = lack.grown_in.is_none() && ![Extent::EMPTY, FILLED].contains(&lack.extent);
             if !is_end_known && found.incomplete.contains(&key) {
                 lack.extent.end = UNKNOWN_END;
             }
@@ -140,6 +144,23 @@ impl Holdings {
         !before.keys().eq(self.lacking.keys())
     }
 
+    /// Records which replicas the start has found with data, if nothing more is known of them. A storage without an id and
+    /// without extents would otherwise leave no trace in a crash, and could be missing afterwards without notice.
+    ///
+    /// The `positions` themselves are no lower bound, because a later leader may replace the end of the data.
+    pub(super) fn note_filled(
+        &mut self,
+        positions: &[(PartitionKey, Position)],
+        is_held: impl Fn(PartitionKey) -> bool,
+    ) {
+        for &(key, position) in positions {
+            let is_unknown = self.extents.get(&key).is_none_or(|known| *known == Extent::EMPTY);
+            if position.offset > 0 && is_unknown && is_held(key) && !self.lacking.contains_key(&key) {
+                self.extents.insert(key, FILLED);
+            }
+        }
+    }
+
     /// Drops obsolete entries:
     /// - A replica that was marked as lacking data loses that mark once it has been in sync after the loss.
     /// - A replica that is no longer assigned to this node is forgotten entirely.
@@ -159,6 +180,10 @@ impl Holdings {
     /// receive no more data.
     pub(super) fn note(&mut self, extents: impl Iterator<Item = (PartitionKey, Extent)>, is_final: bool) {
         self.is_final = is_final;
+        if is_final {
+            // A clean stop knows the real ends, also of replicas that were emptied.
+            self.extents.retain(|_, extent| *extent != FILLED);
+        }
         for (key, Extent { acknowledged, end }) in extents {
             // Except at a clean shutdown, record only the acknowledged position as the end of the replica's data. A
             // later leader may still replace the unacknowledged data.

@@ -130,7 +130,7 @@ impl Restart {
     }
 
     async fn compare(&self, raft: &RaftHandle, problems: &Problems) -> Result<Finding, String> {
-        // The local map and the local feature level may be outdated.
+        // The local map may be outdated.
         let read = raft.read(Consistency::Linearizable, TIMEOUT, |state| {
             state.partitions.clone()
         });
@@ -156,10 +156,8 @@ impl Restart {
                 },
                 &holdings,
             ) {
-                if raft.has_level(command.level()).await {
-                    let proposed = raft.propose_replicas(command, TIMEOUT).await;
-                    proposed.map_err(|error| error.to_string())?;
-                }
+                let proposed = raft.propose_replicas(command, TIMEOUT).await;
+                proposed.map_err(|error| error.to_string())?;
             }
         }
         self.claim_store().await?;
@@ -207,6 +205,10 @@ impl Restart {
         holdings.settle(|key| in_sync_under(map, key, self.me));
         let held = held(map, self.me.node).filter(|_| is_tracked && registered.is_some());
         let has_changed = holdings.start(found, held);
+        if self.store.is_none() && registered.is_some() {
+            let is_held = |key| in_sync_under(map, key, self.me).is_some();
+            holdings.note_filled(self.positions.as_deref().unwrap_or_default(), is_held);
+        }
         (
             holdings,
             if has_changed {

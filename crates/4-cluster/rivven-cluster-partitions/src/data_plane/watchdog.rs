@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
+use rivven_cluster_runtime::context::Context;
 use rivven_partition::Partition;
 use rivven_types::internal::lock;
 use tokio::{
@@ -46,7 +46,6 @@ pub(super) enum Outcome {
 /// Parts that all calls share.
 pub(super) struct Watchdog {
     pub(super) host: Arc<PlaneHost>,
-    pub(super) raft: Arc<RaftHandle>,
     pub(super) context: Arc<Context>,
     pub(super) assignments: Arc<Assignments>,
     permits: Semaphore,
@@ -58,7 +57,6 @@ impl Watchdog {
     pub(super) fn new(host: Arc<PlaneHost>, source: &DutySource) -> Self {
         Self {
             host,
-            raft: Arc::clone(&source.raft),
             context: Arc::clone(&source.context),
             assignments: Arc::clone(source.assignments()),
             permits: Semaphore::new(MAX_AT_ONCE),
@@ -214,7 +212,7 @@ impl Watchdog {
             sleep(limit).await;
             // A slow call that nothing waits for, and that no other replica can make up for, may as well finish.
             while !*superseded.borrow() {
-                if method != Method::Close && self.has_other_copy(key) && self.raft.records_replicas().await {
+                if method != Method::Close && self.has_other_copy(key) {
                     return;
                 }
                 sleep(JUDGE_INTERVAL).await;

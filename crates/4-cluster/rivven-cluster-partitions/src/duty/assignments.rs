@@ -1,7 +1,7 @@
 //! [`Assignments`]: state shared by all duties of one node.
 
 use std::sync::{
-    Arc, Weak,
+    Arc,
     atomic::{AtomicBool, Ordering},
 };
 
@@ -37,8 +37,6 @@ pub(crate) struct Assignments {
     pub(crate) conditions: watch::Sender<Conditions>,
     /// Set when a shutdown asks the followers to end.
     pub(super) follows_ended: AtomicBool,
-    /// Weak, because programs keep duties after the node has ended.
-    pub(super) raft: Weak<RaftHandle>,
 }
 
 impl Assignments {
@@ -70,7 +68,6 @@ impl Assignments {
             stage: context.subscribe_stage(),
             conditions: watch::Sender::default(),
             follows_ended: AtomicBool::new(false),
-            raft: Arc::downgrade(raft),
         })
     }
 

@@ -50,7 +50,7 @@ pub(crate) struct Failed {
     recorded: bool,
 }
 
-/// Conditions of the replicas of one process. Pure: map, level and time are arguments.
+/// Conditions of the replicas of one process. Pure: map and time are arguments.
 #[derive(Debug, Default)]
 pub(crate) struct Conditions {
     flags: BTreeMap<PartitionKey, Arc<Flags>>,
@@ -140,12 +140,12 @@ impl Conditions {
         self.flags.remove(&key);
     }
 
-    /// Ends the failures and resignations that are over, and returns the commands for the others. Without `can_record`,
-    /// below the feature level of the commands, failures are known only here. Also returns whether a failure has ended.
+    /// Ends the failures and resignations that are over, and returns the commands for the others. Also returns whether
+    /// a failure has ended.
     pub(super) fn reconcile(
         &mut self,
         map: &PartitionMap,
-        (start, can_record): (Start, bool),
+        start: Start,
         at_ms: u64,
     ) -> (Vec<ReplicaCommand>, bool) {
         let mut fail = Vec::new();
@@ -165,9 +165,9 @@ impl Conditions {
             } else if partition.failed().any(|node| node == start.node) {
                 failed.recorded = true;
                 repaired.extend(failed.repaired.then_some(named));
-            } else if failed.repaired && (failed.recorded || !can_record) {
+            } else if failed.repaired && failed.recorded {
                 over.push((topic, number));
-            } else if can_record {
+            } else {
                 failed.recorded = false;
                 // Both the command and the majorities begin with the same feature level.
                 match failed.keeps_data && map.requires_majorities() {

@@ -21,12 +21,12 @@ impl Lead {
     /// Cancel safety: if checks fail already, the resignation takes effect.
     ///
     /// # Errors
-    /// [`ReportError::LevelNotFinalized`]: this process still leads. [`ReportError::Unknown`]: no quorum has recorded the
-    /// resignation within five seconds; the node keeps trying.
+    /// [`ReportError::Unknown`]: no quorum has recorded the resignation within five seconds; the node keeps trying.
+    /// [`ReportError::Stopped`]: the node has stopped.
     pub async fn resign(&self) -> Result<(), ReportError> {
         let lead = &*self.0;
         let key = self.replica().key();
-        lead.assignments.check_level().await?;
+        lead.assignments.check_running()?;
         lead.flags
             .released_epoch
             .fetch_max(lead.epoch.0, Ordering::AcqRel);
@@ -40,7 +40,7 @@ impl Lead {
 /// Fails one replica of this node, for example because its file cannot be written or is damaged.
 ///
 /// # Errors
-/// The node has stopped, the feature level is too low, or no quorum has recorded the failure in time.
+/// The node has stopped, or no quorum has recorded the failure in time.
 pub fn fail_replica<R: Into<(TopicId, u32)>>(
     duties: Option<&DutySource>,
     replica: R,
@@ -54,7 +54,7 @@ pub fn fail_replica<R: Into<(TopicId, u32)>>(
     }
     async move {
         let assignments = assignments.ok_or(ReportError::Stopped)?;
-        assignments.check_level().await?;
+        assignments.check_running()?;
         let me = assignments.me.node;
         let is_out = |partition: Partition<'_>| {
             partition.failed().any(|node| node == me) || partition.replicas().all(|node| node != me)
@@ -64,11 +64,10 @@ pub fn fail_replica<R: Into<(TopicId, u32)>>(
 }
 
 impl Assignments {
-    async fn check_level(&self) -> Result<(), ReportError> {
-        let raft = self.raft.upgrade().filter(|_| !self.lease.has_ended());
-        match raft.ok_or(ReportError::Stopped)?.records_replicas().await {
-            true => Ok(()),
-            false => Err(ReportError::LevelNotFinalized),
+    fn check_running(&self) -> Result<(), ReportError> {
+        match self.lease.has_ended() {
+            true => Err(ReportError::Stopped),
+            false => Ok(()),
         }
     }
 

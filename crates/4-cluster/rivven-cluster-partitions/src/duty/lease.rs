@@ -27,7 +27,7 @@ use super::replica::PartitionKey;
 /// Default time that a leader may act after a quorum last confirmed its leadership.
 ///
 /// A successor waits this long plus a tenth, unless the leader has released the partition or its process is known to
-/// have ended. From level 2 of the feature `rivven` on, the controller replaces the default by a lease that fits the
+/// have ended. The controller replaces the default by a lease that fits the
 /// election timeout, and the setting `leader-lease-ms` can lengthen it.
 pub const LEADER_LEASE: Duration = Duration::from_millis(rivven_partition::LEADER_LEASE_MS);
 

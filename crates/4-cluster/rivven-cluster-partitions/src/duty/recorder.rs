@@ -3,9 +3,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_cluster_runtime::{ProblemKind, context::Context, raft_handle::RaftHandle};
-use rivven_partition::{PartitionMap, ReplicaCommand};
-use rivven_raft::features::RIVVEN_FEATURE;
+use rivven_cluster_runtime::{Problem, ProblemKind, context::Context, raft_handle::RaftHandle};
+use rivven_partition::PartitionMap;
 use rivven_transport_rpc::internal::unix_ms;
 use tokio::time::sleep;
 
@@ -26,15 +25,16 @@ pub(super) async fn run(raft: Arc<RaftHandle>, context: Arc<Context>, assignment
         given_up.mark_unchanged();
         changes.mark_unchanged();
         let map = assignments.map();
-        let can_record = raft.records_replicas().await;
         let mut commands = Vec::new();
         assignments.conditions.send_if_modified(|conditions| {
             let ended;
-            (commands, ended) = conditions.reconcile(&map, (assignments.me, can_record), unix_ms());
+            (commands, ended) = conditions.reconcile(&map, assignments.me, unix_ms());
             ended
         });
-        let problem = problem(&given_up.borrow(), &map, can_record);
-        context.problems.note(ProblemKind::ReplicaFailed, problem);
+        let problem = problem(&given_up.borrow(), &map);
+        context
+            .problems
+            .set(ProblemKind::ReplicaFailed.code().to_owned(), problem);
         for command in commands {
             if let Err(error) = raft.propose_replicas(command, TIMEOUT).await {
                 tracing::debug!(node_id = assignments.me.node, %error, "the condition of replicas was not recorded");
@@ -52,8 +52,8 @@ pub(super) async fn run(raft: Arc<RaftHandle>, context: Arc<Context>, assignment
     }
 }
 
-/// Message about the failed replicas, if there are any.
-fn problem(conditions: &Conditions, map: &PartitionMap, can_record: bool) -> Option<String> {
+/// Problem of the failed replicas, if there are any.
+fn problem(conditions: &Conditions, map: &PartitionMap) -> Option<Problem> {
     let ((topic, partition), first) = conditions.failed().first_key_value()?;
     let name = &map.topic_of(*topic)?.get().name;
     let reason = &first.reason;
@@ -61,11 +61,6 @@ fn problem(conditions: &Conditions, map: &PartitionMap, can_record: bool) -> Opt
         1 => format!("its replica of {name}/{partition} has failed"),
         count => format!("{count} of its replicas have failed, for example {name}/{partition}"),
     };
-    let remedy = if can_record {
-        "remove the cause, and restart the program if the replica does not return within a minute".to_owned()
-    } else {
-        let level = ReplicaCommand::LEVEL;
-        format!("other replicas take over only after `rivven-node feature finalize {RIVVEN_FEATURE} {level}`")
-    };
-    Some(format!("{failed}: {reason}; {remedy}"))
+    let remedy = "remove the cause, and restart the program if the replica does not return within a minute";
+    Some(Problem::new(ProblemKind::ReplicaFailed, format!("{failed}: {reason}")).with_remedy(remedy))
 }

@@ -7,7 +7,7 @@ use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_partition::{InSyncReport, LeaderEpoch, PartitionCommand, PartitionError, PartitionMap, Start};
 use rivven_raft::{Consistency, Outcome};
 use rivven_transport::Rejection;
-use rivven_types::NodeId;
+use rivven_types::{Explain as _, NodeId, explain};
 use tokio::sync::{mpsc, oneshot};
 
 use super::replica::PartitionKey;
@@ -30,17 +30,14 @@ const MAX_TRIES: usize = 4;
 #[non_exhaustive]
 pub enum ReportError {
     /// Another node leads, or the topic was deleted. Nothing was changed; stop permanently.
-    #[error("the leadership has ended; stop, and carry out the next duty")]
     Superseded,
     /// A node reported as in sync holds no replica of the partition. Nothing was changed.
-    #[error("node {node} holds no replica of this partition; report those that do")]
     NotAReplica {
         /// Node without a replica.
         node: NodeId,
     },
     /// The node has restarted, perhaps with another disk, so data copied to it may be lost. Nothing was changed; let it
     /// catch up under its current start.
-    #[error("node {node} has restarted; let it catch up before reporting it again")]
     StaleStart {
         /// Node that restarted.
         node: NodeId,
@@ -49,55 +46,47 @@ pub enum ReportError {
     #[error(transparent)]
     Refused(PartitionError),
     /// No quorum accepted the report. Nothing was changed; report again.
-    #[error("no quorum accepted the report: {cause}; report again")]
     NotDone {
         /// Cause.
         cause: String,
     },
     /// The report may or may not take effect. Report again: repeating a report that took effect is no error.
-    #[error("it is not known whether the report took effect: {cause}; report again")]
     Unknown {
         /// Cause.
         cause: String,
     },
     /// This node has stopped. The outcome of the report is unknown.
-    #[error("this node has stopped")]
     Stopped,
     /// The replica has failed. Nothing was changed; [`Lead::late`](crate::Lead::late) names it once it is repaired.
-    #[error("the replica on node {node} has failed; report the others")]
     Failed {
         /// Node of the replica.
         node: NodeId,
     },
-    /// The cluster cannot record the condition of replicas yet. Upgrade every node, then finalise the level.
-    #[error(
-        "this needs level 6 of the feature `rivven`; upgrade every node, then run `rivven-node feature finalize rivven 6`"
-    )]
-    LevelNotFinalized,
 }
 
-impl ReportError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &'static str {
-        match self {
-            Self::Superseded => "leadership-superseded",
-            Self::NotAReplica { .. } => "not-a-replica",
-            Self::StaleStart { .. } => "stale-start",
-            Self::Refused(error) => error.code(),
-            Self::NotDone { .. } => "report-not-done",
-            Self::Unknown { .. } => "unknown-outcome",
-            Self::Stopped => "node-stopped",
-            Self::Failed { .. } => "replica-failed",
-            Self::LevelNotFinalized => "feature-not-finalized",
-        }
+explain! {
+    impl ReportError -> &'static str {
+        Self::Superseded => LEADERSHIP_SUPERSEDED("the leadership has ended")
+            remedy("stop, and carry out the next duty"),
+        Self::NotAReplica { node } => NOT_A_REPLICA("node {node} holds no replica of this partition")
+            remedy("report those that do"),
+        Self::StaleStart { node } => STALE_START("node {node} has restarted")
+            remedy("let it catch up before reporting it again"),
+        Self::Refused(error) => from(error),
+        Self::NotDone { cause } => REPORT_NOT_DONE("no quorum accepted the report: {cause}")
+            remedy("report again"),
+        Self::Unknown { cause } => UNKNOWN_OUTCOME("it is not known whether the report took effect: {cause}")
+            remedy("report again"),
+        Self::Stopped => NODE_STOPPED("this node has stopped"),
+        Self::Failed { node } => REPLICA_FAILED("the replica on node {node} has failed")
+            remedy("report the others"),
     }
 }
 
 /// For handlers that may only act as a leader.
 impl From<ReportError> for Rejection {
     fn from(error: ReportError) -> Self {
-        Self::new(error.code(), error.to_string())
+        error.explain().into()
     }
 }
 

@@ -4,13 +4,16 @@ use std::collections::BTreeMap;
 
 use rivven_cluster_client::WriteError;
 use rivven_partition::{
-    LEVEL_4_KEYS, PartitionCommand, PartitionError, PartitionState, Plan, PlanOptions, Rebalance,
-    RebalanceCommand, Scope, Settings, UncleanElection, grow_with, with_room,
+    Key, PartitionCommand, PartitionError, PartitionState, Plan, PlanOptions, Rebalance, RebalanceCommand,
+    Scope, Settings, UncleanElection, grow, with_room,
 };
 use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
 
 use crate::PartitionManager;
+
+/// Feature level of the settings that only [`PartitionCommand::ConfigureQuotas`] can change.
+const QUOTA_LEVEL: u32 = 4;
 
 /// Changes to a topic. Fields left at their defaults change nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,20 +56,20 @@ impl PartitionManager {
             let context = self.context()?;
             let peers = self.peers()?;
             let usage = self.source()?.room().await;
-            let grow = |state: &PartitionState| {
+            let growth = |state: &PartitionState| {
                 let factor = state
                     .map()
                     .topic(name)
                     .map_or(0, |topic| topic.replication_factor);
-                grow_with(
-                    context.config.virtual_nodes,
+                grow(
                     state,
                     &with_room(state, &peers.liveness(state), &usage, factor),
                     name,
                     partitions,
+                    context.config.virtual_nodes,
                 )
             };
-            commands.push(self.place(&raft, &grow).await?);
+            commands.push(self.place(&raft, &growth).await?);
         }
         if let Some(replication_factor) = change.replication_factor {
             commands.push(PartitionCommand::SetReplicationFactor {
@@ -93,8 +96,9 @@ impl PartitionManager {
     /// [`WriteError`]: a setting does not exist or has an invalid value, or no quorum answered.
     pub async fn configure(&self, settings: BTreeMap<String, Option<String>>) -> Result<u64, WriteError> {
         check_settings(Scope::Cluster, &settings)?;
-        let later = LEVEL_4_KEYS.iter().any(|key| settings.contains_key(key.name));
-        let command = if later {
+        let mut quotas = Key::up_to(QUOTA_LEVEL).filter(|key| key.level == QUOTA_LEVEL);
+        let has_quota = quotas.any(|key| settings.contains_key(key.name));
+        let command = if has_quota {
             PartitionCommand::ConfigureQuotas { changes: settings }
         } else {
             PartitionCommand::Configure {

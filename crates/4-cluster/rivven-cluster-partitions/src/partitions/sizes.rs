@@ -7,7 +7,7 @@ use rivven_cluster_client::WriteError;
 use rivven_cluster_controller::usage::{self, wire::Detail};
 use rivven_partition::{
     Liveness, NodeProgress, PartitionError, PartitionState, Plan, PlanOptions, PlanSizes, Usage,
-    internal::awaited_nodes, plan_move, plan_with, progress,
+    internal::awaited_nodes, plan, plan_move, progress,
 };
 use rivven_types::NodeId;
 use tokio::time::{Instant, timeout};
@@ -180,5 +180,5 @@ impl DutySource {
 }
 
 pub(super) fn rebalance(options: PlanOptions) -> Planner {
-    Box::new(move |state, members, usage| plan_with(state, members, &options, usage))
+    Box::new(move |state, members, usage| plan(state, members, &options, usage))
 }

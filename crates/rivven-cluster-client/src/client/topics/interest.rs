@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rivven_partition::{PartitionMap, TopicId, TopicRef};
 use rivven_transport::Rejection;
-use rivven_types::{NodeId, codes};
+use rivven_types::{Explanation, NodeId, codes};
 
 use super::{
     leaders::{endpoints, leadership, nodes},
@@ -31,8 +31,9 @@ impl Interest {
         let names: Vec<String> = names.map(str::to_owned).collect();
         let ids: Vec<TopicId> = request.ids().take(MAX_TOPICS + 1).collect();
         if names.len() + ids.len() > MAX_TOPICS {
-            let message = format!("a call follows at most {MAX_TOPICS} topics; ask for fewer");
-            return Err(Rejection::new(codes::TOO_MANY_WATCHED_TOPICS, message));
+            let cause = format!("a call follows at most {MAX_TOPICS} topics");
+            let error = Explanation::new(codes::TOO_MANY_WATCHED_TOPICS, cause);
+            return Err(error.with_remedy("ask for fewer").into());
         }
         Ok(Self {
             since: request.oldest,

@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use rivven_cluster_metadata::published::Published;
-use rivven_partition::{
-    PartitionMap,
-    internal::{LeaderChanges, Routing as _},
-};
+use rivven_partition::{PartitionMap, internal::LeaderChanges};
 use rivven_transport::{Rejection, Router};
 use tokio::time::{Instant, timeout, timeout_at};
 

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use cluster_rig::Rig;
 use futures_util::future::try_join_all;
 use rivven_cluster::{
-    Consistency, ReadError, WriteError,
-    identity::{Access, Principal},
+    Consistency, Kv, ReadError, WriteError,
+    identity::{Access, Principal, Rights},
     keys::{KvCommand, KvResponse, KvStore, Lifetime},
     monitoring::ProblemKind,
     raft::{self, keys::KvQuotas},
@@ -20,35 +20,36 @@ use super::{
 };
 use crate::operator::healthy_cluster;
 
-/// Makes `request` one of the client with this number.
-fn of_client<F: Future>(number: usize, request: F) -> impl Future<Output = F::Output> {
+/// Handle that acts for the client with this number.
+fn of_client(number: usize, kv: &Kv) -> Kv {
     let principal = Principal {
         name: format!("client/{number}"),
         address: None,
         access: Access::ADMIN,
     };
-    Arc::new(principal).scope(request)
+    kv.on_behalf_of(Rights::of(Arc::new(principal)))
 }
 
 /// Fills the quota of one client, then the share of all clients, then the rest as a member. `add` adds up to 100 of
 /// the `things`.
-async fn fill(rig: &Rig, things: &str, add: impl AsyncFn(usize, usize) -> Result<(), WriteError>) {
+async fn fill(rig: &Rig, things: &str, add: impl AsyncFn(Kv, usize, usize) -> Result<(), WriteError>) {
+    let kv = rig.node(1).kv();
     let [one, clients, all] =
         [" of one client", " of all clients", ""].map(|of| Limit::of(&format!("{things}{of}")));
     for used in (0..all.value).step_by(100) {
         let client = used / one.value;
         if used == one.value {
-            one.refuses(of_client(0, add(used, 1)).await);
+            one.refuses(add(of_client(0, &kv), used, 1).await);
         } else if used == clients.value {
-            clients.refuses(of_client(client + 1, add(used, 1)).await);
+            clients.refuses(add(of_client(client + 1, &kv), used, 1).await);
         }
         if used < clients.value {
-            of_client(client, add(used, 100)).await.unwrap();
+            add(of_client(client, &kv), used, 100).await.unwrap();
         } else {
-            add(used, 100).await.unwrap();
+            add(kv.clone(), used, 100).await.unwrap();
         }
     }
-    all.refuses(add(all.value, 1).await);
+    all.refuses(add(kv, all.value, 1).await);
     shows(rig, ProblemKind::StateNearlyFull, all.value, things).await;
 }
 
@@ -59,8 +60,7 @@ async fn fill(rig: &Rig, things: &str, add: impl AsyncFn(usize, usize) -> Result
 #[ignore = "`cargo xtask ci --long` runs it"]
 async fn all_sessions_are_opened() {
     let rig = healthy_cluster(1).await;
-    let kv = rig.node(1).kv();
-    let open = async |_, count| {
+    let open = async |kv: Kv, _, count| {
         try_join_all((0..count).map(|_| kv.open_session(HOUR)))
             .await
             .map(drop)
@@ -75,9 +75,8 @@ async fn all_sessions_are_opened() {
 #[ignore = "`cargo xtask ci --long` runs it"]
 async fn all_leases_are_granted() {
     let rig = healthy_cluster(1).await;
-    let kv = rig.node(1).kv();
     // A key with a time to live has a lease of its own.
-    let grant = async |used, count| {
+    let grant = async |kv: Kv, used, count| {
         kv.txn(puts(used..used + count, Lifetime::Ttl(3_600_000)))
             .await
             .map(drop)
@@ -91,12 +90,12 @@ async fn all_leases_are_granted() {
 async fn a_request_beyond_the_rate_fails_if_it_cannot_wait() {
     let rig = healthy_cluster(1).await;
     let limit = Limit::of("requests per second of one client to one node");
-    let kv = rig.node(1).kv().with_timeout(Duration::ZERO);
+    let kv = of_client(0, &rig.node(1).kv()).with_timeout(Duration::ZERO);
     // The simulated clock stands still meanwhile.
     for _ in 0..limit.value {
-        of_client(0, kv.get("k", Consistency::Stale)).await.unwrap();
+        kv.get("k", Consistency::Stale).await.unwrap();
     }
-    match of_client(0, kv.get("k", Consistency::Stale)).await {
+    match kv.get("k", Consistency::Stale).await {
         Err(ReadError::Raft(raft::ReadError::Refused(refusal))) => limit.is_named(&refusal.code, &refusal),
         other => panic!("{other:?}"),
     }

@@ -24,7 +24,7 @@ use rivven_cluster::{
     transport::{CallCtx, Rejection, methods},
 };
 use tracing::instrument;
-use tracing_subscriber::{EnvFilter, layer::SubscriberExt as _};
+use tracing_subscriber::{filter::LevelFilter, layer::SubscriberExt as _};
 
 type Fallible<T = ()> = Result<T, Box<dyn Error>>;
 
@@ -69,7 +69,7 @@ async fn main() -> Fallible {
     let provider = SdkTracerProvider::builder().with_simple_exporter(ToChannel(sender));
     let provider = provider.build();
     let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("shop"));
-    let subscriber = tracing_subscriber::registry().with(EnvFilter::new("info"));
+    let subscriber = tracing_subscriber::registry().with(LevelFilter::INFO);
     tracing::subscriber::set_global_default(subscriber.with(layer))?;
     bridge::install();
 

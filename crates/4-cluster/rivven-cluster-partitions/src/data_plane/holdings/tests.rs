@@ -63,6 +63,31 @@ fn a_replica_lacks_data_if_it_is_shorter_than_it_was_or_may_have_grown_in_anothe
 }
 
 #[test]
+fn a_replica_that_had_data_lacks_it_if_a_storage_without_id_and_extents_is_empty_after_a_crash() {
+    let lacks_data = |holdings: &mut Holdings, offset| {
+        let positions = [(KEY, at(offset))];
+        let found = Found {
+            boot_epoch: BootEpoch(2),
+            store: None,
+            positions: Some(&positions),
+            incomplete: &[],
+            has_changed: true,
+        };
+        holdings.start(found, [KEY].into_iter());
+        holdings.note_filled(&positions, |_| true);
+        holdings.lacking().next().is_some()
+    };
+    let mut holdings = Holdings::default();
+    assert!(!lacks_data(&mut holdings, 0), "it never had data");
+    assert!(!lacks_data(&mut holdings, 100));
+    assert!(!lacks_data(&mut holdings, 90), "a leader has replaced its end");
+    assert!(lacks_data(&mut holdings, 0));
+    assert!(!lacks_data(&mut holdings, 90), "the storage is back");
+    holdings.note(std::iter::empty(), true);
+    assert!(!lacks_data(&mut holdings, 0), "it was empty at a clean stop");
+}
+
+#[test]
 fn neither_a_lost_label_nor_a_lost_epoch_is_a_lack() {
     let expired = |offset| Position::new(LeaderEpoch(0), offset);
     for (position, lacks) in [

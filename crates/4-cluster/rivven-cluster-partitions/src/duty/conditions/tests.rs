@@ -1,4 +1,4 @@
-//! Failures and repairs against a map that lags, and below the feature level.
+//! Failures and repairs against a map that lags.
 
 use std::assert_matches;
 
@@ -9,9 +9,9 @@ use crate::duty::machine::tests::cluster;
 
 const KEY: PartitionKey = (TopicId(0), 0);
 
-fn reconcile(conditions: &mut Conditions, state: &PartitionState, can_record: bool) -> Vec<ReplicaCommand> {
+fn reconcile(conditions: &mut Conditions, state: &PartitionState) -> Vec<ReplicaCommand> {
     let me = state.map().node(1).unwrap().registration.start();
-    conditions.reconcile(state.map(), (me, can_record), 0).0
+    conditions.reconcile(state.map(), me, 0).0
 }
 
 fn repair(conditions: &mut Conditions) {
@@ -24,31 +24,17 @@ fn a_failure_ends_only_after_the_map_has_shown_it_and_its_repair() {
     let mut conditions = Conditions::default();
     let before = conditions.flags(KEY);
     conditions.fail(KEY, FailureCause::Panic, "");
-    let lost = reconcile(&mut conditions, &state, true);
+    let lost = reconcile(&mut conditions, &state);
     // The lost proposal could still take effect, and let a successor start while this process acts again.
     repair(&mut conditions);
-    assert_eq!(reconcile(&mut conditions, &state, true), lost);
+    assert_eq!(reconcile(&mut conditions, &state), lost);
     for _ in ["fail", "repaired"] {
         assert!(conditions.flags(KEY).has_failed());
-        let command = reconcile(&mut conditions, &state, true).remove(0);
+        let command = reconcile(&mut conditions, &state).remove(0);
         state.apply_replicas(state.generation() + 1, command).unwrap();
     }
-    assert_eq!(reconcile(&mut conditions, &state, true), []);
+    assert_eq!(reconcile(&mut conditions, &state), []);
     assert!(conditions.is_idle() && before.has_failed() && !conditions.flags(KEY).has_failed());
-}
-
-#[test]
-fn below_the_feature_level_a_failure_stays_local_and_is_recorded_afterwards() {
-    let (state, _) = cluster(1);
-    let mut conditions = Conditions::default();
-    conditions.fail(KEY, FailureCause::Hang, "");
-    repair(&mut conditions);
-    assert_eq!(reconcile(&mut conditions, &state, false), []);
-    assert!(conditions.is_idle());
-    conditions.fail(KEY, FailureCause::Hang, "");
-    assert_eq!(reconcile(&mut conditions, &state, false), []);
-    assert!(conditions.flags(KEY).has_failed());
-    assert_eq!(reconcile(&mut conditions, &state, true).len(), 1);
 }
 
 #[test]
@@ -60,7 +46,7 @@ fn a_report_of_the_program_outlasts_a_later_panic_and_an_earlier_repair() {
     conditions.fail(KEY, FailureCause::Panic, "no file");
     conditions.fail((TopicId(9), 0), FailureCause::Reported, "not held");
     conditions.repair(KEY, serial);
-    reconcile(&mut conditions, &state, false);
+    reconcile(&mut conditions, &state);
     let failed = conditions.failed().values();
     let failed: Vec<_> = failed.map(|failed| (failed.cause, &*failed.reason)).collect();
     assert_eq!(failed, [(FailureCause::Reported, "damaged")]);
@@ -71,7 +57,7 @@ fn a_replica_is_suspended_from_level_10_on_until_its_data_is_in_doubt() {
     let (mut state, _) = cluster(1);
     let mut conditions = Conditions::default();
     conditions.fail(KEY, FailureCause::Suspended, "");
-    let commands = reconcile(&mut conditions, &state, true);
+    let commands = reconcile(&mut conditions, &state);
     assert_matches!(commands[..], [ReplicaCommand::Fail { .. }]);
     let level_10 = rivven_partition::PartitionCommand::RequireMajorities;
     state.apply(state.generation() + 1, level_10).unwrap();
@@ -89,7 +75,7 @@ fn a_replica_is_suspended_from_level_10_on_until_its_data_is_in_doubt() {
         state.apply_replicas(state.generation() + 1, command).unwrap();
     }
     let mut is_suspended = |conditions: &mut Conditions| {
-        for command in reconcile(conditions, &state, true) {
+        for command in reconcile(conditions, &state) {
             state.apply_replicas(state.generation() + 1, command).unwrap();
         }
         state
