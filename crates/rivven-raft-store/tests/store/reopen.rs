@@ -96,7 +96,7 @@ async fn a_purged_log_goes_on_where_it_was() {
         last_log_id: Some(log_id(1, 20)),
     };
     assert_eq!(store.get_log_state().await.unwrap(), state);
-    let error = append(&mut store, entries(1, 30..31)).await.unwrap_err();
+    let error = submit(&mut store, entries(1, 30..31)).await.err().unwrap();
     assert_matches!(
         store_error(&error),
         StoreError::OutOfOrder {

@@ -3,7 +3,7 @@
 //! A follower with unsynced entries answers a heartbeat only after it has synced the oldest of them. Three decisions of
 //! the leader rely on that: whom to hand over to, which members count as healthy in a change of the membership, and
 //! whether to give way. The rule is part of our protocol, because leaders of release 0.1.5 rely on it too.
-//! openraft by itself would answer at once.
+//! By itself, openraft would answer at once.
 
 use std::collections::BTreeSet;
 

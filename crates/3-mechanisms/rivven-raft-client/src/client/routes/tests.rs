@@ -187,7 +187,7 @@ fn a_client_follows_a_recovery_and_never_goes_back() {
     assert_eq!(
         routes.route(),
         Some(Route::to(2)),
-        "earlier releases name no history"
+        "an answer without a history is not refused"
     );
 }
 
