@@ -1,13 +1,17 @@
-//! `cargo xtask site`: builds the manual in `docs` as a site with search, and checks the links of the result.
+//! `cargo xtask site`: builds the manual in `docs` as a site with search and with the generated tables, and checks the
+//! links of the result.
 
 mod html;
 mod paths;
 mod source;
+mod tables;
 
 use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context as _, Result, ensure};
 use xtask_support::program::{self, packages};
+
+use self::tables::Tables;
 
 const MDBOOK_VERSION: &str = "0.5";
 
@@ -22,7 +26,8 @@ pub(crate) fn main(root: &Path) -> Result<()> {
     }
     let book = site.join("source");
     let built = site.join("html");
-    source::write(root, &book)?;
+    let tables = Tables::generate(root, &site.join("tables"))?;
+    source::write(root, &book, tables)?;
     let output = Command::new(tools.join("bin/mdbook"))
         .arg("build")
         .arg(&book)

@@ -8,7 +8,10 @@ use std::{collections::BTreeSet, fmt::Write as _, fs, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::paths::{files_below, resolve};
+use super::{
+    paths::{files_below, resolve},
+    tables::Tables,
+};
 use crate::files::links;
 
 const DOCS: &str = "docs/";
@@ -18,7 +21,7 @@ const SUMMARY: &str = "docs/SUMMARY.md";
 const README: &str = "README.md";
 
 /// Writes the source of the site to the folder `book`.
-pub(super) fn write(root: &Path, book: &Path) -> Result<()> {
+pub(super) fn write(root: &Path, book: &Path, mut tables: Tables) -> Result<()> {
     let manual = files_below(&root.join(DOCS))?;
     let mut pending: Vec<String> = manual.iter().map(|file| format!("{DOCS}{file}")).collect();
     let mut summary = fs::read_to_string(root.join(SUMMARY)).context(SUMMARY)?;
@@ -34,11 +37,12 @@ pub(super) fn write(root: &Path, book: &Path) -> Result<()> {
     let mut copied = BTreeSet::new();
     while let Some(file) = pending.pop() {
         if copied.insert(file.clone()) {
-            let linked =
-                copy(root, &file, book).with_context(|| format!("cannot copy {file} into the site"))?;
+            let linked = copy(root, &file, book, &mut tables)
+                .with_context(|| format!("cannot copy {file} into the site"))?;
             pending.extend(linked);
         }
     }
+    tables.ensure_all_shown()?;
 
     writeln!(summary, "- [Files of the repository]({})", site_path(README))?;
     for file in copied
@@ -52,12 +56,12 @@ pub(super) fn write(root: &Path, book: &Path) -> Result<()> {
 }
 
 /// Copies `file` into `book`, and returns the files that it links to.
-fn copy(root: &Path, file: &str, book: &Path) -> Result<Vec<String>> {
+fn copy(root: &Path, file: &str, book: &Path, tables: &mut Tables) -> Result<Vec<String>> {
     let from = root.join(file);
     let to = book.join(site_path(file));
     fs::create_dir_all(to.parent().unwrap_or(book))?;
     if has_extension(file, &["md"]) {
-        let text = fs::read_to_string(from)?;
+        let text = tables.insert_into(&fs::read_to_string(from)?)?;
         fs::write(to, with_site_links(file, &text))?;
         return Ok(links(&text)
             .into_iter()

@@ -24,7 +24,7 @@ fn a_link_that_leaves_the_manual_leads_to_a_copy() {
         ("crates/b/c.rs", "fn main() {}\n"),
     ]);
     let book = folder_with(&[]);
-    source::write(root.path(), book.path()).unwrap();
+    source::write(root.path(), book.path(), Tables::default()).unwrap();
     for (file, expected) in [
         ("in/a.md", "[b](../repository/crates/b/README.md#top)"),
         ("repository/crates/b/README.md", "[a](../../../in/a.md)"),
@@ -39,8 +39,29 @@ fn a_link_that_leaves_the_manual_leads_to_a_copy() {
 #[test]
 fn a_page_that_the_summary_lacks_is_refused() {
     let root = folder_with(&[("README.md", ""), ("docs/SUMMARY.md", ""), ("docs/a.md", "")]);
-    let error = source::write(root.path(), folder_with(&[]).path()).unwrap_err();
+    let error = source::write(root.path(), folder_with(&[]).path(), Tables::default()).unwrap_err();
     assert_eq!(error.to_string(), "docs/a.md is missing in docs/SUMMARY.md");
+}
+
+#[test]
+fn each_generated_table_replaces_exactly_one_marker() {
+    for (page, expected) in [
+        ("a\n<!-- table: t -->\nb\n", Some("a\n| T |\nb\n")),
+        ("no marker\n", None),
+        ("<!-- table: t -->\n<!-- table: t -->\n", None),
+        ("<!-- table: t -->\n<!-- table: other -->\n", None),
+    ] {
+        let root = folder_with(&[
+            ("README.md", ""),
+            ("docs/SUMMARY.md", "- [A](a.md)\n"),
+            ("docs/a.md", page),
+        ]);
+        let book = folder_with(&[]);
+        let tables = Tables([("t".to_owned(), "| T |\n".to_owned())].into());
+        let written = source::write(root.path(), book.path(), tables).ok();
+        let text = written.map(|()| fs::read_to_string(book.path().join("a.md")).unwrap());
+        assert_eq!(text.as_deref(), expected, "{page}");
+    }
 }
 
 #[test]
