@@ -1,6 +1,10 @@
 //! A replica that replays its log after a crash does not pass for the whole history of its state.
 
-use rivven_cluster::{Consistency, NodeId, monitoring::StateCondition};
+use rivven_cluster::{
+    NodeId,
+    lifecycle::{BackupOptions, BackupStates},
+    monitoring::StateCondition,
+};
 use rivven_sim::World;
 use rivven_state::prelude::*;
 use tokio::time::sleep;
@@ -41,9 +45,12 @@ async fn assert_nothing_takes_the_replay(sim: &StateSimulation, node: NodeId) {
     assert_eq!(refused.code(), "command-acknowledged", "{refused}");
     let refused = cluster.backup(secs(10)).await.unwrap_err();
     assert!(refused.to_string().contains("ends before command 2"), "{refused}");
-    cluster.backup_stale(secs(10)).await.unwrap();
     cluster
-        .backup_without_states(Consistency::Linearizable, secs(10))
+        .backup(BackupOptions::within(secs(10)).stale())
+        .await
+        .unwrap();
+    cluster
+        .backup(BackupOptions::within(secs(10)).states(BackupStates::None))
         .await
         .unwrap();
 }

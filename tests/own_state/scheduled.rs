@@ -10,7 +10,7 @@ use std::{
 
 use rivven_cluster::{
     Cluster, ClusterConfig,
-    raft::recovery::{BackupReport, verify_backup},
+    raft::recovery::{BackupReport, Trust, verify_backup},
     services::{BackupPart, Service, ServiceFuture, ServiceReport},
 };
 use rivven_sim::{Host, Node};
@@ -49,7 +49,7 @@ fn incomplete(host: &Host<Cluster>) -> Option<BackupReport> {
         .join(format!("{cluster_id}-node-1-incomplete"));
     rivven_disk::exists(&file)
         .unwrap()
-        .then(|| verify_backup(&file).unwrap())
+        .then(|| verify_backup(&file, &Trust::AnySigner).unwrap())
 }
 
 fn failure(host: &Host<Cluster>) -> String {

@@ -9,6 +9,7 @@ use std::{
 use rivven_cluster::{
     Cluster, ClusterHealth, HealthState, NodeId, StartError,
     monitoring::{StateCondition, StateStatus},
+    offline::{self, RestoreMode, Signer},
 };
 use rivven_sim::{Host, Node, Volume, World};
 use rivven_state::{Replicated, StateBuilder, prelude::*};
@@ -179,7 +180,7 @@ impl StateSimulation {
             let file = dir.with_extension("backup");
             std::fs::write(&file, backup).unwrap();
             config.data_dir = Some(dir);
-            rivven_cluster::offline::restore_from_any_signer(config, &file).await
+            offline::restore(config, &file, RestoreMode::NewCluster(Signer::Any)).await
         };
         self.host(node).offline(Volume::DataDir, restore).await.unwrap();
         self.world.settle().await;

@@ -1,6 +1,10 @@
 //! Programs that get a state, change it, and lose it.
 
-use rivven_cluster::{HealthState, Outcome, membership::MemberChange};
+use rivven_cluster::{
+    HealthState, Outcome,
+    lifecycle::{BackupOptions, BackupStates},
+    membership::MemberChange,
+};
 use rivven_state::prelude::*;
 use tokio::time::sleep;
 
@@ -80,7 +84,8 @@ fn a_rolling_deployment_adds_a_state_and_only_an_operator_deletes_it() {
             sim.node(1).backup(secs(10)).await.unwrap_err().code(),
             "states-not-backed-up"
         );
-        sim.node(1).backup_available(secs(10)).await.unwrap();
+        let options = BackupOptions::within(secs(10)).states(BackupStates::Available);
+        sim.node(1).backup(options).await.unwrap();
         let removal = sim
             .node(1)
             .plan_membership(Some(MemberChange::Remove { node: 2 }), None)

@@ -8,13 +8,13 @@ use std::{
 use rivven_cluster::{disk, identity::SignatureError, lifecycle::VolumeError, transport::CallError};
 use rivven_group::GroupError;
 use rivven_log::LogError;
+use rivven_types::explain;
 
 /// Failure of a backup, a verification or a restore. Earlier backups are unchanged, and the call can be repeated.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ArchiveError {
     /// A file or a stream cannot be read or written.
-    #[error("{}: {cause}; {}", path.display(), remedy(cause))]
     Io {
         /// Path of the file or directory, or name of the stream.
         path: PathBuf,
@@ -23,7 +23,6 @@ pub enum ArchiveError {
         cause: io::Error,
     },
     /// A file or a stream has been altered, is cut short, or is missing.
-    #[error("{} is damaged: {cause}; use another copy of it", path.display())]
     Damaged {
         /// Path of the file, or name of the stream.
         path: PathBuf,
@@ -31,7 +30,6 @@ pub enum ArchiveError {
         cause: String,
     },
     /// A manifest or a stream was changed after it was signed, or its signer is no node or operator of its cluster.
-    #[error("{} is not authentic: {cause}; use another copy. If it is the backup of another cluster, name the ca.pem of that cluster with --ca", path.display())]
     NotAuthentic {
         /// Path of the file, or name of the stream.
         path: PathBuf,
@@ -40,10 +38,6 @@ pub enum ArchiveError {
         cause: SignatureError,
     },
     /// Nothing proves the origin of a backup, or of some of its records.
-    #[error(
-        "{}: {cause}, as when a release before 0.1.5 has saved it; restore it with --unsigned only if you trust the files. The next \
-         backup signs all records, if a second copy of them takes at most half of the free space", path.display()
-    )]
     NotSigned {
         /// Path of the file or directory, or name of the stream.
         path: PathBuf,
@@ -51,12 +45,8 @@ pub enum ArchiveError {
         cause: String,
     },
     /// A restore was asked for a backup whose origin nobody checks.
-    #[error(
-        "nothing checks who wrote the backup; set `Selection::authorities` to those of the cluster that it is from"
-    )]
     NoAuthority,
     /// The directory or stream lacks the requested backup or topic, or was written by a later release.
-    #[error("{} has no {wanted}; `rivven-node backup list DIR` shows what a directory has", path.display())]
     NotFound {
         /// Path of the directory, or name of the stream.
         path: PathBuf,
@@ -67,19 +57,16 @@ pub enum ArchiveError {
     #[error(transparent)]
     Volume(Box<VolumeError>),
     /// Another process saves into the directory.
-    #[error("another backup is being written to {}; wait for it, or name another directory", path.display())]
     Locked {
         /// Directory.
         path: PathBuf,
     },
     /// The directory holds a node's own files: it is the node's data directory, or the directory of the node's records.
-    #[error("{} has the data of a node; name a directory of its own, best on another disk", path.display())]
     OfNode {
         /// Directory.
         path: PathBuf,
     },
     /// The directory has the backups of another cluster.
-    #[error("{} has the backups of cluster {cluster_id}; name another directory for this one", path.display())]
     OtherCluster {
         /// Directory.
         path: PathBuf,
@@ -87,9 +74,6 @@ pub enum ArchiveError {
         cluster_id: String,
     },
     /// Retention, a deletion or an unclean election has removed records while they were being saved.
-    #[error(
-        "{topic}/{partition} has lost records while it was saved; repeat the backup, with a longer retention if this recurs"
-    )]
     Changed {
         /// Topic name.
         topic: String,
@@ -97,7 +81,6 @@ pub enum ArchiveError {
         partition: u32,
     },
     /// A topic cannot be read or written.
-    #[error("topic {topic}: {cause}")]
     Log {
         /// Topic name.
         topic: String,
@@ -106,7 +89,6 @@ pub enum ArchiveError {
         cause: Box<LogError>,
     },
     /// A group's offsets in a topic cannot be restored, because a member of the group is reading that topic.
-    #[error("group {group} has members that read topic {topic}; stop them, and repeat the restore")]
     GroupReads {
         /// Group name.
         group: String,
@@ -114,40 +96,14 @@ pub enum ArchiveError {
         topic: String,
     },
     /// The offsets of groups cannot be read or written.
-    #[error("offsets of groups: {0}")]
     Groups(#[source] Box<GroupError>),
     /// No node has said which founding the cluster has.
-    #[error("cannot learn the founding of the cluster: {0}")]
     Founding(#[source] Box<CallError>),
     /// The client or the node has stopped.
-    #[error("the client or node has stopped; repeat the command")]
     Stopped,
 }
 
 impl ArchiveError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &str {
-        match self {
-            Self::Io { cause, .. } if disk::is_full(cause) => "disk-full",
-            Self::Io { .. } | Self::Locked { .. } | Self::OfNode { .. } | Self::OtherCluster { .. } => {
-                "archive-unusable"
-            }
-            Self::Volume(cause) => cause.code(),
-            Self::Damaged { .. } => "backup-damaged",
-            Self::NotAuthentic { .. } => "backup-not-authentic",
-            Self::NotSigned { .. } => "backup-not-signed",
-            Self::NoAuthority => "backup-authority-unusable",
-            Self::NotFound { .. } => "backup-not-found",
-            Self::Changed { .. } => "records-changed",
-            Self::Log { cause, .. } => cause.code(),
-            Self::GroupReads { .. } => "group-not-empty",
-            Self::Groups(cause) => cause.code(),
-            Self::Founding(cause) => cause.code(),
-            Self::Stopped => "stopped",
-        }
-    }
-
     pub(crate) fn io(path: &Path) -> impl Fn(io::Error) -> Self {
         move |cause| Self::Io {
             path: path.to_owned(),
@@ -188,6 +144,51 @@ impl ArchiveError {
             path: path.to_owned(),
             wanted: wanted.into(),
         }
+    }
+}
+
+explain! {
+    impl ArchiveError -> &str {
+        Self::Io { path, cause } if disk::is_full(cause) => DISK_FULL("{}: {cause}", path.display())
+            remedy("{}", remedy(cause)),
+        Self::Io { path, cause } => ARCHIVE_UNUSABLE("{}: {cause}", path.display())
+            remedy("{}", remedy(cause)),
+        Self::Damaged { path, cause } => BACKUP_DAMAGED("{} is damaged: {cause}", path.display())
+            remedy("use another copy of it"),
+        Self::NotAuthentic { path, cause } =>
+            BACKUP_NOT_AUTHENTIC("{} is not authentic: {cause}", path.display())
+            remedy(
+                "use another copy. If it is the backup of another cluster, name the ca.pem of that \
+                 cluster with --ca",
+            ),
+        Self::NotSigned { path, cause } =>
+            BACKUP_NOT_SIGNED("{}: {cause}, as when a release before 0.1.5 has saved it", path.display())
+            remedy(
+                "restore it with --unsigned only if you trust the files. The next backup signs all \
+                 records, if a second copy of them takes at most half of the free space",
+            ),
+        Self::NoAuthority => BACKUP_AUTHORITY_UNUSABLE("nothing checks who wrote the backup")
+            remedy("set `Selection::authorities` to those of the cluster that it is from"),
+        Self::NotFound { path, wanted } => BACKUP_NOT_FOUND("{} has no {wanted}", path.display())
+            remedy("`rivven-node backup list DIR` shows what a directory has"),
+        Self::Volume(error) => from(error),
+        Self::Locked { path } => ARCHIVE_UNUSABLE("another backup is being written to {}", path.display())
+            remedy("wait for it, or name another directory"),
+        Self::OfNode { path } => ARCHIVE_UNUSABLE("{} has the data of a node", path.display())
+            remedy("name a directory of its own, best on another disk"),
+        Self::OtherCluster { path, cluster_id } =>
+            ARCHIVE_UNUSABLE("{} has the backups of cluster {cluster_id}", path.display())
+            remedy("name another directory for this one"),
+        Self::Changed { topic, partition } =>
+            RECORDS_CHANGED("{topic}/{partition} has lost records while it was saved")
+            remedy("repeat the backup, with a longer retention if this recurs"),
+        Self::Log { topic, cause } => from(cause, "topic {topic}: "),
+        Self::GroupReads { group, topic } =>
+            GROUP_NOT_EMPTY("group {group} has members that read topic {topic}")
+            remedy("stop them, and repeat the restore"),
+        Self::Groups(error) => from(error, "offsets of groups: "),
+        Self::Founding(error) => from(error, "cannot learn the founding of the cluster: "),
+        Self::Stopped => STOPPED("the client or node has stopped") remedy("repeat the command"),
     }
 }
 

@@ -12,7 +12,7 @@ pub(crate) const MAX_STORED: usize = 256;
 /// Beginning of metadata that lists failed records.
 const MAGIC: &[u8] = b"RVF1";
 
-/// Committed progress. A consumer of an earlier release sees only `position`, and repeats all records from there on.
+/// Committed progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     /// Position before which all records are acknowledged.

@@ -2,6 +2,7 @@
 
 use rivven_group::GroupError;
 use rivven_log::LogError;
+use rivven_types::explain;
 
 /// Failure of a [`Consumer`](crate::Consumer). An outage of the cluster is not an error: the consumer waits until the
 /// outage ends.
@@ -13,7 +14,6 @@ pub enum ConsumeError {
     Group(#[from] GroupError),
     /// A partition cannot be read. The consumer continues with the other partitions, and retries this partition after a
     /// second.
-    #[error("cannot read {topic}/{partition}: {cause}")]
     Partition {
         /// Name of the topic.
         topic: String,
@@ -24,13 +24,9 @@ pub enum ConsumeError {
     },
 }
 
-impl ConsumeError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &str {
-        match self {
-            Self::Group(error) => error.code(),
-            Self::Partition { cause, .. } => cause.code(),
-        }
+explain! {
+    impl ConsumeError -> &str {
+        Self::Group(error) => from(error),
+        Self::Partition { topic, partition, cause } => from(cause, "cannot read {topic}/{partition}: "),
     }
 }

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{Lapsed, Position};
+use rivven_cluster::Position;
 use rivven_log::{LogError, PartitionLog};
+use rivven_types::codes;
 
 /// Settings of a [`Consumer`](crate::Consumer). The members of a group may use different settings.
 #[derive(Clone, Debug)]
@@ -67,7 +68,7 @@ impl StartAt {
                 // `offsets` has failed because a leader with too few in-sync replicas does not know the end of the log.
                 // Only the start is needed here. Such a leader still serves reads, and the answer to a read at offset 0
                 // shows where the log starts.
-                Err(error) if error.code() == Lapsed::TooFewInSync.code() => {
+                Err(error) if error.code() == codes::TOO_FEW_IN_SYNC => {
                     match log.read(0, 0, Duration::ZERO).await {
                         Err(LogError::OffsetOutOfRange { available, .. }) => Ok(available.start),
                         fetched => Ok(fetched?.start),

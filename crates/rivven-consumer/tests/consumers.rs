@@ -141,7 +141,7 @@ async fn a_partition_that_is_younger_than_the_group_is_read_from_its_beginning()
         commit_starts(&shop, &mut consumer, group, 2).await;
         consumer.close().await.unwrap();
     }
-    // A group of release 0.1.3 has only offsets.
+    // A group that release 0.1.3 has stored has only offsets.
     let mut ends = Vec::new();
     for log in LogClient::from(&shop.client).partitions("orders").await.unwrap() {
         let end = log.offsets().await.unwrap().end;

@@ -9,7 +9,7 @@ use rivven_cluster::{
     identity::Rights,
     transport::{CallCtx, CallError, Lifecycle, TaskGroup},
 };
-use rivven_types::internal::lock;
+use rivven_types::{codes, internal::lock};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until},
@@ -18,14 +18,14 @@ use tokio::{
 use crate::{
     error::GroupError,
     record::HEAD,
-    wire::{Answer, Heartbeat, NO_COORDINATOR, Request},
+    wire::{Answer, Heartbeat, Request},
 };
 
 /// Most attempts of one request that are in flight.
 const MAX_ATTEMPTS: usize = 8;
 
 /// Error codes that cause a quick retry through another node, in addition to the codes that every call retries.
-const TEMPORARY_CODES: &[&str] = &[NO_COORDINATOR, "unknown-method"];
+const TEMPORARY_CODES: &[&str] = &[codes::NO_COORDINATOR.as_str(), codes::UNKNOWN_METHOD.as_str()];
 
 /// Pause between two reads that probe a node.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
@@ -176,9 +176,9 @@ fn retriable(error: CallError) -> Result<String, GroupError> {
         CallError::Rejected(rejection) => rejection.message.clone(),
         error => error.to_string(),
     };
-    match error.code() {
-        "group-not-allowed" | "certificate-revoked" => Err(GroupError::NotAllowed { cause }),
-        "invalid-group-request" => Err(GroupError::Invalid { cause }),
+    match codes::find(error.code()) {
+        Some(codes::GROUP_NOT_ALLOWED | codes::CERTIFICATE_REVOKED) => Err(GroupError::NotAllowed { cause }),
+        Some(codes::INVALID_GROUP_REQUEST) => Err(GroupError::Invalid { cause }),
         _ => Ok(cause),
     }
 }

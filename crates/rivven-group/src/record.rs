@@ -7,8 +7,8 @@ use rivven_cluster::{
     KvTxn, LeaderEpoch, NodeId, TopicId,
     keys::{KvCompare, KvOp},
 };
-use rivven_types::internal::encoding;
-use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
+use rivven_types::internal::{appended, encoding};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     error::GroupError,
@@ -189,13 +189,6 @@ pub(crate) fn encode_offset(offset: &Offset) -> Bytes {
 pub(crate) fn decode_offset(key: &str, value: &[u8]) -> Result<Offset, GroupError> {
     let StoredOffset { offset, epoch } = decode(key, value)?;
     Ok(Offset { epoch, ..offset })
-}
-
-/// Deserializes an optional trailing field, which the bytes may end before.
-pub(crate) fn appended<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
-    deserializer: D,
-) -> Result<Option<T>, D::Error> {
-    Ok(Option::deserialize(deserializer).unwrap_or_default())
 }
 
 /// Bytes for which a member with `sources` counts against the quota of its client.

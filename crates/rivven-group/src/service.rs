@@ -16,14 +16,14 @@ use rivven_cluster::{
     locks::LockError,
     transport::{CallCtx, CallError, Rejection},
 };
-use rivven_types::internal::lock;
+use rivven_types::{Explain as _, codes, internal::lock};
 use tokio::time::{Instant, sleep};
 
 use self::state::Service;
 use crate::{
     coordinator::Room,
     record::{HEAD, Head, decode},
-    wire::{Heartbeat, NO_COORDINATOR, Reply, Request},
+    wire::{Heartbeat, Reply, Request},
 };
 
 /// Name of the singleton.
@@ -70,8 +70,7 @@ impl Service {
         peer: NodeId,
         deadline: Instant,
     ) -> Result<Reply, Rejection> {
-        let checked = request.check();
-        checked.map_err(|error| Rejection::new(error.code(), error.to_string()))?;
+        request.check().map_err(|error| error.explain())?;
         if let Some(caller) = rights.sender() {
             request.client = Some(caller.name.clone());
             request.host = caller.address.map(|address| address.to_string());
@@ -97,7 +96,7 @@ impl Service {
             return Ok(None);
         };
         let all = cluster.client_use().await;
-        let all = all.map_err(|error| Rejection::new(NO_COORDINATOR, error.to_string()))?;
+        let all = all.map_err(|error| Rejection::new(codes::NO_COORDINATOR, error.to_string()))?;
         let own = all.clients.get(client).map_or(0, |used| used.bytes);
         Ok(Some(Room {
             client: all.quota.bytes.saturating_sub(own),
@@ -111,7 +110,10 @@ impl Service {
         let me = self.cluster.me().node;
         let coordinator = self.coordinator().await;
         let Some(node) = coordinator.filter(|node| *node != me && !request.is_relayed) else {
-            return Err(Rejection::new(NO_COORDINATOR, format!("node {me} knows of none")));
+            return Err(Rejection::new(
+                codes::NO_COORDINATOR,
+                format!("node {me} knows of none"),
+            ));
         };
         (request.wait, request.is_relayed) = (Duration::ZERO, true);
         let reply = self

@@ -11,11 +11,12 @@ use rivven_cluster::{
         methods,
     },
 };
+use rivven_types::{Explain as _, internal::appended};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     error::{GroupError, require},
-    record::{appended, group_prefix},
+    record::group_prefix,
     types::{Assignment, MAX_SHARE, MemberId, PartitionId, Sources, Subscription, check_group_name},
 };
 
@@ -45,11 +46,8 @@ fn not_granted(request: &Request, sender: &Principal) -> Result<Reply, Rejection
                 group_prefix(group)
             ),
         });
-    Err(Rejection::new(error.code(), error.to_string()))
+    Err(error.explain().into())
 }
-
-/// Rejection code of a node that is not the coordinator and cannot reach it.
-pub(crate) const NO_COORDINATOR: &str = "no-coordinator";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(Hash))]

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use rivven_cluster::{NodeId, Outcome, Position, topics::LeaderError, transport::CallError};
+use rivven_types::explain;
 use serde::{Deserialize, Serialize};
 
 use crate::MAX_RECORD_BYTES;
@@ -12,21 +13,13 @@ use crate::MAX_RECORD_BYTES;
 #[non_exhaustive]
 pub enum LogError {
     /// The records of one append exceed [`MAX_RECORD_BYTES`], with 4 bytes between two of them.
-    #[error(
-        "the records have {bytes} bytes, and one append takes at most {MAX_RECORD_BYTES}, a fixed limit; split them"
-    )]
     TooLarge {
         /// Size of the records.
         bytes: usize,
     },
     /// The append has no record, or the producer id 0.
-    #[error("an append needs at least one record, and a producer id other than 0")]
     InvalidAppend,
     /// Retention has removed the offset, or it is beyond the end.
-    #[error(
-        "offset {offset} is outside the log, which begins at {} and ends at {}; use an offset between them",
-        available.start, available.end
-    )]
     OffsetOutOfRange {
         /// Requested offset.
         offset: u64,
@@ -34,28 +27,17 @@ pub enum LogError {
         available: Range<u64>,
     },
     /// The batch does not continue those of its producer: an earlier one is missing, or the producer was forgotten.
-    #[error(
-        "the next batch of this producer must have the number {expected}; send that one, or take a new id{}",
-        if *expected == 0 { " if the partition has forgotten the producer: after its `producer_expiry`, or 4,096 later ones" } else { "" }
-    )]
     OutOfSequence {
         /// Number of the next batch; 0 for an unknown producer.
         expected: u64,
     },
     /// The store of a replica has reached its limit or the reserve of its disk, and too few others can go on without
     /// it. Reads, retention and deletions continue.
-    #[error(
-        "the store of node {node} is full: it has reached its limit `records.max_size_mib`, or the reserve of its disk or quota; \
-         `rivven-node status` tells which, and the command that makes room"
-    )]
     DiskFull {
         /// Node of that replica.
         node: NodeId,
     },
     /// The only in-sync replica cannot read this offset. Other offsets may be readable.
-    #[error(
-        "the last copy, on node {node}, cannot be read here: {cause}; restore its files, or read a later offset"
-    )]
     Unreadable {
         /// Leader of the partition.
         node: NodeId,
@@ -63,8 +45,6 @@ pub enum LogError {
         cause: String,
     },
     /// The certificate of the client does not allow this use of the topic.
-    #[error("this client may not {} topic `{topic}`; issue its certificate with `--{} rivven/topics/{topic}/`",
-        if *is_write { "append to" } else { "read" }, if *is_write { "write" } else { "read" })]
     NotGranted {
         /// Topic name.
         topic: String,
@@ -72,9 +52,6 @@ pub enum LogError {
         is_write: bool,
     },
     /// The topic of this handle was deleted. One that is created again under its name is another topic.
-    #[error(
-        "topic `{topic}` was deleted; if it has been created again, open it again, or repeat the command"
-    )]
     TopicDeleted {
         /// Topic name.
         topic: String,
@@ -86,18 +63,12 @@ pub enum LogError {
     #[error(transparent)]
     Unavailable(#[from] CallError),
     /// The records may have been stored, or may still be stored later.
-    #[error("it is not known whether the records were stored: {cause}; read the log, or accept duplicates")]
     Unknown {
         /// Error of the last attempt.
         cause: String,
     },
     /// An unclean election, a recovery or a restore has removed records that this reader has read. Other records may
     /// have their offsets. The reader has not moved.
-    #[error(
-        "the log has lost records that were read before offset {offset}, and later leaders have written from offset {} \
-         on; resume there",
-        resume_at.offset
-    )]
     Truncated {
         /// Offset that the reader has reached.
         offset: u64,
@@ -105,31 +76,16 @@ pub enum LogError {
         resume_at: Position,
     },
     /// The leader runs 0.1.5, and refuses keys, headers, times of producers and deletions below feature level 7.
-    #[error(
-        "keys, headers, times of producers and deletions need feature level 7; upgrade all nodes, then see `rivven-node \
-         feature list`"
-    )]
     LevelNotFinalized,
     /// The certificate of the client does not allow deleting records of the topic.
-    #[error(
-        "this client may not delete records of topic `{topic}`; issue its certificate with `--write \
-         rivven/deleted-records/{topic}/`"
-    )]
     DeletionNotGranted {
         /// Topic name.
         topic: String,
     },
     /// The leader of the partition runs without a [`Log`](crate::Log), or still starts.
-    #[error(
-        "the leader of the partition stores no records; set `records.enabled` on all nodes, or start them with a `Log`"
-    )]
     NotStored,
     /// The partition can no longer tell whether it has the batch of
     /// [`repeat_numbered`](crate::PartitionLog::repeat_numbered), and has not stored it again.
-    #[error(
-        "the partition has forgotten whether it has this batch; look for the records in the log, and go on under a new \
-         producer id"
-    )]
     ProducerForgotten,
 }
 
@@ -142,26 +98,71 @@ impl LogError {
             _ => Outcome::NotDone,
         }
     }
+}
 
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub fn code(&self) -> &str {
-        match self {
-            Self::TooLarge { .. } => "records-too-large",
-            Self::InvalidAppend => "invalid-append",
-            Self::OffsetOutOfRange { .. } => "offset-out-of-range",
-            Self::OutOfSequence { .. } => "out-of-sequence",
-            Self::DiskFull { .. } => "replica-disk-full",
-            Self::Unreadable { .. } => "replica-unreadable",
-            Self::NotGranted { .. } | Self::DeletionNotGranted { .. } => "topic-not-granted",
-            Self::LevelNotFinalized => "feature-not-finalized",
-            Self::NotStored => "records-not-stored",
-            Self::TopicDeleted { .. } => "unknown-topic",
-            Self::Leader(error) => error.code(),
-            Self::Unavailable(error) => error.code(),
-            Self::Unknown { .. } | Self::ProducerForgotten => "unknown-outcome",
-            Self::Truncated { .. } => "log-truncated",
-        }
+explain! {
+    impl LogError -> &str, Outcome {
+        Self::TooLarge { bytes } => RECORDS_TOO_LARGE(
+                "the records have {bytes} bytes, and one append takes at most {MAX_RECORD_BYTES}, a fixed \
+                 limit",
+            )
+            remedy("split them"),
+        Self::InvalidAppend =>
+            INVALID_APPEND("an append needs at least one record, and a producer id other than 0"),
+        Self::OffsetOutOfRange { offset, available } => OFFSET_OUT_OF_RANGE(
+                "offset {offset} is outside the log, which begins at {} and ends at {}",
+                available.start,
+                available.end,
+            )
+            remedy("use an offset between them"),
+        Self::OutOfSequence { expected: 0 } =>
+            OUT_OF_SEQUENCE("the next batch of this producer must have the number 0")
+            remedy(
+                "send that one, or take a new id if the partition has forgotten the producer: after its \
+                 `producer_expiry`, or 4,096 later ones",
+            ),
+        Self::OutOfSequence { expected } =>
+            OUT_OF_SEQUENCE("the next batch of this producer must have the number {expected}")
+            remedy("send that one, or take a new id"),
+        Self::DiskFull { node } => REPLICA_DISK_FULL(
+                "the store of node {node} is full: it has reached its limit `records.max_size_mib`, or \
+                 the reserve of its disk or quota",
+            )
+            remedy("`rivven-node status` tells which, and the command that makes room"),
+        Self::Unreadable { node, cause } =>
+            REPLICA_UNREADABLE("the last copy, on node {node}, cannot be read here: {cause}")
+            remedy("restore its files, or read a later offset"),
+        Self::NotGranted { topic, is_write } => TOPIC_NOT_GRANTED(
+                "this client may not {} topic `{topic}`",
+                if *is_write { "append to" } else { "read" },
+            )
+            remedy(
+                "issue its certificate with `--{} rivven/topics/{topic}/`",
+                if *is_write { "write" } else { "read" },
+            ),
+        Self::TopicDeleted { topic } => UNKNOWN_TOPIC("topic `{topic}` was deleted")
+            remedy("if it has been created again, open it again, or repeat the command"),
+        Self::Leader(error) => from(error),
+        Self::Unavailable(error) => from(error),
+        Self::Unknown { cause } =>
+            UNKNOWN_OUTCOME("it is not known whether the records were stored: {cause}")
+            remedy("read the log, or accept duplicates"),
+        Self::Truncated { offset, resume_at } => LOG_TRUNCATED(
+                "the log has lost records that were read before offset {offset}, and later leaders have \
+                 written from offset {} on",
+                resume_at.offset,
+            )
+            remedy("resume there"),
+        Self::LevelNotFinalized =>
+            FEATURE_NOT_FINALIZED("keys, headers, times of producers and deletions need feature level 7")
+            remedy("upgrade all nodes"),
+        Self::DeletionNotGranted { topic } =>
+            TOPIC_NOT_GRANTED("this client may not delete records of topic `{topic}`")
+            remedy("issue its certificate with `--write rivven/deleted-records/{topic}/`"),
+        Self::NotStored => RECORDS_NOT_STORED("the leader of the partition stores no records")
+            remedy("set `records.enabled` on all nodes, or start them with a `Log`"),
+        Self::ProducerForgotten => UNKNOWN_OUTCOME("the partition has forgotten whether it has this batch")
+            remedy("look for the records in the log, and go on under a new producer id"),
     }
 }
 

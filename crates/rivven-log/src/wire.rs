@@ -36,15 +36,8 @@ pub(crate) const READS_AT_ONCE: usize = 8;
 /// [`PartitionLog::restore`](crate::PartitionLog::restore): appends and reads wait, and then fail with `topic-restoring`.
 pub const RESTORING_SETTING: &str = "x-rivven-restoring";
 
-/// Codes of the rejections of calls that do not fit that setting. A leader may not know its last change yet.
-pub(crate) const RESTORING: &str = "topic-restoring";
-pub(crate) const NOT_RESTORING: &str = "topic-not-restoring";
-
 /// Prefix of the keys that have the time of the last backup of each topic. The id of the topic follows.
 pub(crate) const SAVED_RECORDS: &str = "rivven/saved-records/";
-
-/// Code of the rejection of an append whose client has used up its rate.
-pub(crate) const APPEND_QUOTA: &str = "append-quota";
 
 methods! {
     /// Appends one batch. Returns its offset once it is committed.

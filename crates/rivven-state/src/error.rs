@@ -3,6 +3,7 @@
 use std::{error::Error, fmt, panic::AssertUnwindSafe, sync::Arc};
 
 use rivven_cluster::{Outcome, transport::CallError};
+use rivven_types::{Code, Explain, Explanation, codes};
 use serde::{Deserialize, Serialize};
 
 use crate::state::BoxError;
@@ -20,8 +21,7 @@ const BEFORE_CAUSE: &str = ": ";
 /// error that was received from a node has no source.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateError {
-    #[serde(rename = "code")]
-    kind: StateErrorKind,
+    code: String,
     message: String,
     may_have_acted: bool,
     #[serde(skip)]
@@ -29,10 +29,10 @@ pub struct StateError {
 }
 
 impl StateError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
+    /// Stable code in kebab case. `rivven-node explain CODE` describes it.
     #[must_use]
     pub fn code(&self) -> &str {
-        self.kind.code()
+        &self.code
     }
 
     /// Whether the command may have been applied, or may still be applied. If the outcome is unknown, query the state
@@ -47,9 +47,9 @@ impl StateError {
     }
 
     /// Error of the state `name`, for a request that has had no effect.
-    pub(crate) fn new(kind: StateErrorKind, name: &str, cause: impl fmt::Display) -> Self {
+    pub(crate) fn new(code: impl Into<String>, name: &str, cause: impl fmt::Display) -> Self {
         Self {
-            kind,
+            code: code.into(),
             message: format!("state {name}{BEFORE_CAUSE}{cause}"),
             may_have_acted: false,
             source: Source::default(),
@@ -57,7 +57,7 @@ impl StateError {
     }
 
     pub(crate) fn unavailable(name: &str, cause: impl fmt::Display) -> Self {
-        Self::new(StateErrorKind::Unavailable, name, cause)
+        Self::new(codes::STATE_UNAVAILABLE, name, cause)
     }
 
     /// Failure to encode or decode `what`.
@@ -65,7 +65,7 @@ impl StateError {
         let remedy = "use the types of the nodes, without `flatten`, `untagged`, `skip_serializing_if` or `serde_json::Value`. \
                       A new variant of an answer or a reply is only for new commands and queries";
         Self::new(
-            StateErrorKind::Encoding,
+            codes::STATE_ENCODING,
             name,
             format!("{what} does not fit its type: {cause}; {remedy}"),
         )
@@ -77,12 +77,12 @@ impl StateError {
     }
 
     pub(crate) fn answer_lost(name: &str, cause: impl fmt::Display) -> Self {
-        Self::new(StateErrorKind::AnswerLost, name, cause).or_acted(true)
+        Self::new(codes::ANSWER_LOST, name, cause).or_acted(true)
     }
 
     pub(crate) fn too_large(name: &str, what: &str, size: usize, limit: usize) -> Self {
         Self::new(
-            StateErrorKind::MessageTooLarge,
+            codes::STATE_MESSAGE_TOO_LARGE,
             name,
             format!("{what} has {size} bytes, and the fixed limit is {limit}; split it"),
         )
@@ -92,9 +92,9 @@ impl StateError {
     pub(crate) fn of_call(name: &str, error: &CallError) -> Self {
         let error_of_state = match error {
             CallError::Revoked { .. } | CallError::Incompatible { .. } => {
-                Self::new(StateErrorKind::of_code(error.code()), name, error)
+                Self::new(error.code(), name, error)
             }
-            CallError::Rejected(_) if error.code() == "unknown-method" => {
+            CallError::Rejected(_) if error.code() == codes::UNKNOWN_METHOD => {
                 Self::unavailable(name, "the asked node runs no states, or still starts")
             }
             _ => Self::unavailable(name, error),
@@ -123,13 +123,13 @@ impl StateError {
         self
     }
 
-    pub(crate) fn is(&self, kind: StateErrorKind) -> bool {
-        self.kind == kind
+    pub(crate) fn is(&self, code: Code) -> bool {
+        self.code == code
     }
 
     /// Whether another attempt, or another node, may succeed.
     pub(crate) fn is_transient(&self) -> bool {
-        self.is(StateErrorKind::Unavailable)
+        self.is(codes::STATE_UNAVAILABLE)
     }
 
     pub(crate) const fn may_have_acted(&self) -> bool {
@@ -150,7 +150,13 @@ impl fmt::Display for StateError {
     }
 }
 
-/// Includes the error code, by which the error can be looked up in `docs/errors.md`.
+impl Explain for StateError {
+    fn explain(&self) -> Explanation {
+        Explanation::from_message(&self.code, &self.message).with_outcome(self.may_have_acted)
+    }
+}
+
+/// Includes the error code, by which the error can be looked up.
 impl fmt::Debug for StateError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("StateError")
@@ -182,121 +188,6 @@ impl PartialEq for Source {
 
 impl Eq for Source {}
 
-/// Kind of a [`StateError`]. On the wire it is its [code](Self::code), so the order of the variants does not matter.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "String", into = "String")]
-pub(crate) enum StateErrorKind {
-    /// No replica has served the request. A handle retries the request until its deadline.
-    Unavailable,
-    /// The node, or the cluster, has no state of this name.
-    UnknownState,
-    /// All replicas have stopped, or the state's Raft group has lost commands.
-    Stopped,
-    /// The node of the handle has stopped.
-    NotRunning,
-    /// The command needs a version that is not in use yet.
-    UpgradePending,
-    /// The client's certificate does not grant access to the keys under `rivven/states/NAME/`.
-    NotGranted,
-    /// A message cannot be encoded or decoded as its type.
-    Encoding,
-    /// A message exceeds its fixed limit.
-    MessageTooLarge,
-    /// The state does not accept JSON, because it does not set `SERVES_JSON`.
-    ServesNoJson,
-    /// The program's `query` has failed.
-    QueryFailed,
-    /// The state's timer has failed: the next timer could not be determined, or the timer stays due although its
-    /// command was applied repeatedly.
-    WorkFailed,
-    /// The command was applied, but no replica has given its answer.
-    AnswerLost,
-    /// An operator has skipped the command.
-    CommandSkipped,
-    /// The caller has already used this idempotency key for another command.
-    KeyReused,
-    /// The state remembers only a limited number of idempotency keys, and this caller has used up its share.
-    TooManyKeys,
-    /// The state has reached the size limit `state-size`.
-    SizeQuota,
-    /// The client has reached the limit on watches that `client-watches` sets.
-    WatchQuota,
-    /// The node's disk has no free space left, apart from the space that is reserved for the cluster's Raft log.
-    DiskFull,
-    /// Too many commands or queries wait.
-    Overloaded,
-    /// Error code that has no variant of its own, because it comes from the transport or from a later release. Only
-    /// [`Self::of_code`] creates `Other`, so `Other` never holds the code of another variant.
-    Other(String),
-}
-
-impl StateErrorKind {
-    /// All variants but [`Self::Other`].
-    const NAMED: [Self; 19] = [
-        Self::Unavailable,
-        Self::UnknownState,
-        Self::Stopped,
-        Self::NotRunning,
-        Self::UpgradePending,
-        Self::NotGranted,
-        Self::Encoding,
-        Self::MessageTooLarge,
-        Self::ServesNoJson,
-        Self::QueryFailed,
-        Self::WorkFailed,
-        Self::AnswerLost,
-        Self::CommandSkipped,
-        Self::KeyReused,
-        Self::TooManyKeys,
-        Self::SizeQuota,
-        Self::WatchQuota,
-        Self::DiskFull,
-        Self::Overloaded,
-    ];
-
-    pub(crate) fn of_code(code: &str) -> Self {
-        let named = Self::NAMED.into_iter().find(|kind| kind.code() == code);
-        named.unwrap_or_else(|| Self::Other(code.to_owned()))
-    }
-
-    fn code(&self) -> &str {
-        match self {
-            Self::Unavailable => "state-unavailable",
-            Self::UnknownState => "state-unknown",
-            Self::Stopped => "state-stopped",
-            Self::NotRunning => "not-running",
-            Self::UpgradePending => "state-upgrade-pending",
-            Self::NotGranted => "state-not-granted",
-            Self::Encoding => "state-encoding",
-            Self::MessageTooLarge => "state-message-too-large",
-            Self::ServesNoJson => "state-serves-no-json",
-            Self::QueryFailed => "query-failed",
-            Self::WorkFailed => "state-work-failed",
-            Self::AnswerLost => "answer-lost",
-            Self::CommandSkipped => "command-skipped",
-            Self::KeyReused => "command-key-reused",
-            Self::TooManyKeys => "too-many-command-keys",
-            Self::SizeQuota => "state-size-quota",
-            Self::WatchQuota => "watch-quota",
-            Self::DiskFull => "state-disk-full",
-            Self::Overloaded => "overloaded",
-            Self::Other(code) => code,
-        }
-    }
-}
-
-impl From<String> for StateErrorKind {
-    fn from(code: String) -> Self {
-        Self::of_code(&code)
-    }
-}
-
-impl From<StateErrorKind> for String {
-    fn from(kind: StateErrorKind) -> Self {
-        kind.code().to_owned()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -304,11 +195,10 @@ mod tests {
 
     #[test]
     fn an_error_is_encoded_as_its_code_its_message_and_its_outcome() {
-        let later_kind = StateErrorKind::of_code("of-a-later-release");
-        for kind in StateErrorKind::NAMED.into_iter().chain([later_kind]) {
-            let error = StateError::new(kind, "bank", "cause").or_acted(true);
+        for code in ["state-unavailable", "of-a-later-release"] {
+            let error = StateError::new(code, "bank", "cause").or_acted(true);
             let bytes = encode(&error).unwrap();
-            assert_eq!(bytes, encode(&(error.code(), "state bank: cause", true)).unwrap());
+            assert_eq!(bytes, encode(&(code, "state bank: cause", true)).unwrap());
             assert_eq!(decode::<StateError>(&bytes).unwrap(), error);
         }
     }

@@ -12,6 +12,7 @@ use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use rivven_cluster::{Client, Cluster, calls::Requester, monitoring::StateCondition};
+use rivven_types::codes;
 use tokio::time::Instant;
 
 use self::{
@@ -21,7 +22,7 @@ use self::{
 };
 pub use self::{json::JsonHandle, receipt::Receipt, watch::Watch};
 use crate::{
-    error::{StateError, StateErrorKind},
+    error::StateError,
     machine::{EncodedCommand, round_trip},
     pin::Shapes,
     state::{Messages, decode},
@@ -57,7 +58,7 @@ impl StateAccess for Cluster {
             .any(|state| state.name == name && state.condition != StateCondition::Missing)
         {
             let cause = "this node does not run it; add it with `Cluster::builder(config).state(..)`";
-            return Err(StateError::new(StateErrorKind::UnknownState, name, cause));
+            return Err(StateError::new(codes::STATE_UNKNOWN, name, cause));
         }
         Replicated::new(name, self.into())
     }
@@ -65,7 +66,7 @@ impl StateAccess for Cluster {
 
 impl StateAccess for Client {
     fn state<M: Messages>(&self, name: &str) -> Result<Replicated<M>, StateError> {
-        check_name(name).map_err(|rule| StateError::new(StateErrorKind::UnknownState, name, rule))?;
+        check_name(name).map_err(|rule| StateError::new(codes::STATE_UNKNOWN, name, rule))?;
         Replicated::new(name, self.into())
     }
 }

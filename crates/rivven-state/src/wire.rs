@@ -12,12 +12,10 @@ use rivven_cluster::{
         methods,
     },
 };
-use serde::{Deserialize, Deserializer, Serialize};
+use rivven_types::{codes, internal::appended};
+use serde::{Deserialize, Serialize};
 
-use crate::{
-    error::{StateError, StateErrorKind},
-    pin::Shapes,
-};
+use crate::{error::StateError, pin::Shapes};
 
 /// Maximum size in bytes of a command, of the commands of one batch, and of a query.
 pub(crate) const MAX_REQUEST_BYTES: usize = 1 << 20;
@@ -162,13 +160,13 @@ impl<B> Request<B> {
     /// Error for a client that lacks the `right` (read or write) for the key prefix of this state.
     fn not_granted(&self, right: &str) -> StateError {
         if let Err(rule) = check_name(&self.name) {
-            return StateError::new(StateErrorKind::UnknownState, "?", rule);
+            return StateError::new(codes::STATE_UNKNOWN, "?", rule);
         }
         let prefix = self.keys();
         let cause = format!(
             "the certificate of this client lacks the right to {right} `{prefix}`; use one that has it"
         );
-        StateError::new(StateErrorKind::NotGranted, &self.name, cause)
+        StateError::new(codes::STATE_NOT_GRANTED, &self.name, cause)
     }
 }
 
@@ -220,11 +218,6 @@ pub(crate) struct Request<T> {
     /// request. Empty if the caller has no types.
     #[serde(default, deserialize_with = "appended", skip_serializing_if = "Vec::is_empty")]
     pub(crate) types: Vec<u64>,
-}
-
-/// Reads a field that the message may end before.
-fn appended<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u64>, D::Error> {
-    Ok(Vec::deserialize(deserializer).unwrap_or_default())
 }
 
 /// Body of [`Query`] and of [`QueryJson`].

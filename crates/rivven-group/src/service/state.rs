@@ -7,7 +7,7 @@ use std::{
 };
 
 use rivven_cluster::{Kv, NodeId, SingletonRun, WeakCluster, transport::Rejection};
-use rivven_types::internal::lock;
+use rivven_types::{codes, internal::lock};
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, timeout_at},
@@ -16,7 +16,7 @@ use tokio::{
 use crate::{
     coordinator::{Coordinator, Room, Timers},
     types::TIMEOUTS,
-    wire::{Answer, NO_COORDINATOR, Request, Step},
+    wire::{Answer, Request, Step},
 };
 
 rivven_types::define_metrics! {
@@ -101,7 +101,7 @@ impl Active {
         };
         // If this check passes, a quorum has confirmed that the next coordinator begins only after this moment, and
         // therefore after the request was sent.
-        let ended = || Rejection::new(NO_COORDINATOR, "the coordinator is moving to another node");
+        let ended = || Rejection::new(codes::NO_COORDINATOR, "the coordinator is moving to another node");
         self.run.check().map_err(|_| ended())?;
         if let Err(refusal) = handled {
             return Ok(refusal);

@@ -4,18 +4,14 @@ use std::time::Duration;
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster::{
-    Lapsed, NodeId, Outcome, TopicId,
+    NodeId, Outcome, TopicId,
     calls::{Requester, Retry},
     transport::{CallCtx, CallError, Method},
 };
+use rivven_types::codes;
 use tokio::time::Instant;
 
-use crate::{
-    LogError,
-    error::Refusal,
-    protocol::PRODUCER_EXPIRY,
-    wire::{APPEND_QUOTA, NOT_RESTORING, RESTORING, Target},
-};
+use crate::{LogError, error::Refusal, protocol::PRODUCER_EXPIRY, wire::Target};
 
 /// Longest timeout or wait.
 pub(super) const LONGEST_TIME: Duration = Duration::from_hours(24);
@@ -25,11 +21,12 @@ const _: () = assert!(2 * LONGEST_TIME.as_millis() <= PRODUCER_EXPIRY.as_millis(
 
 /// Codes after which a call is repeated, besides those of every call.
 const TEMPORARY_CODES: &[&str] = &[
-    Lapsed::TooFewInSync.code(),
-    APPEND_QUOTA,
-    UNKNOWN_METHOD,
-    RESTORING,
-    NOT_RESTORING,
+    codes::TOO_FEW_IN_SYNC.as_str(),
+    codes::APPEND_QUOTA.as_str(),
+    codes::UNKNOWN_METHOD.as_str(),
+    // A leader may not know the last change of the topic's settings yet.
+    codes::TOPIC_RESTORING.as_str(),
+    codes::TOPIC_NOT_RESTORING.as_str(),
 ];
 
 /// Time for which a node without the method may still be starting.
@@ -37,9 +34,6 @@ const START_GRACE: Duration = Duration::from_secs(2);
 
 /// Time for which the answer of a replaced leader is still awaited. Every call of the log is safe to repeat.
 const REPLACED_GRACE: Duration = Duration::from_millis(100);
-
-/// Code of the rejection by a node without a method.
-const UNKNOWN_METHOD: &str = "unknown-method";
 
 /// Number of partitions of the topic `id`, as far as this process knows.
 pub(super) async fn partition_count(
@@ -134,7 +128,7 @@ impl Link {
         let attempt = || {
             call().map(move |answer| match answer {
                 Ok(answer) => Ok(answer.map_err(LogError::from)),
-                Err(error) if error.code() == UNKNOWN_METHOD && Instant::now() >= started_by => {
+                Err(error) if error.code() == codes::UNKNOWN_METHOD && Instant::now() >= started_by => {
                     Ok(Err(LogError::NotStored))
                 }
                 Err(error) => Err(error),
@@ -161,11 +155,11 @@ impl Link {
     }
 
     fn explain(&self, error: CallError) -> LogError {
-        let topic = self.target.topic.clone();
-        let deleted = LogError::TopicDeleted { topic };
-        match error.code() {
-            code if code == deleted.code() => deleted,
-            UNKNOWN_METHOD => LogError::NotStored,
+        match codes::find(error.code()) {
+            Some(codes::UNKNOWN_TOPIC) => LogError::TopicDeleted {
+                topic: self.target.topic.clone(),
+            },
+            Some(codes::UNKNOWN_METHOD) => LogError::NotStored,
             _ => error.into(),
         }
     }

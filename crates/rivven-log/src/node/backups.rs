@@ -4,9 +4,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use rivven_cluster::{Consistency, HealthState, KvTxn, TopicId, keys::KvOp, services::ServiceFinding};
+use rivven_types::{Explanation, codes};
 
 use super::state::Node;
-use crate::wire::{RESTORING, RESTORING_SETTING, SAVED_RECORDS};
+use crate::wire::{RESTORING_SETTING, SAVED_RECORDS};
 
 /// Timeout for reading or removing the cluster keys that hold the backup times.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -15,11 +16,13 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// maintenance removes at most this many keys of deleted topics.
 const MAX_REMOVED: usize = 128;
 
-pub(super) fn restoring_message(topic: &str) -> String {
-    format!(
-        "topic `{topic}` serves no client until its restore is finished; if `rivven-node records restore` has ended, repeat \
-         that command, or delete the topic"
-    )
+const RESTORING_REMEDY: &str =
+    "if `rivven-node records restore` has ended, repeat that command, or delete the topic";
+
+/// Error of a call to a topic that is being restored.
+pub(super) fn restoring(topic: &str) -> Explanation {
+    let cause = format!("topic `{topic}` serves no client until its restore is finished");
+    Explanation::new(codes::TOPIC_RESTORING, cause).with_remedy(RESTORING_REMEDY)
 }
 
 impl Node {
@@ -35,8 +38,9 @@ impl Node {
         let topic = map
             .topics()
             .find(|topic| topic.settings.get(RESTORING_SETTING).is_some())?;
-        let message = restoring_message(topic.name.as_str());
-        Some(ServiceFinding::new(RESTORING, HealthState::Healthy, message))
+        let cause = restoring(topic.name.as_str()).cause;
+        let finding = ServiceFinding::new(codes::TOPIC_RESTORING.as_str(), HealthState::Healthy, cause);
+        Some(finding.with_remedy(RESTORING_REMEDY))
     }
 
     /// Reads the time of each topic's last backup, and removes the stored times of deleted topics.

@@ -9,7 +9,7 @@ use std::{
 use rivven_cluster::{
     ClusterConfig, HealthState, NodeId, TopicSpec,
     membership::{MemberChange, MemberOptions},
-    offline,
+    offline::{self, RestoreMode, Signer},
 };
 use rivven_log::{LogClient, PartitionLog, SetAside};
 use tokio::time::{Instant, sleep};
@@ -392,7 +392,7 @@ async fn stores_follow_a_restore_and_a_short_leader_takes_over_the_records_of_th
         *config = new;
         fs::rename(store, config.data_dir.as_ref().unwrap().with_extension("log")).unwrap();
     }
-    offline::restore_from_any_signer(rig.config(1), &file)
+    offline::restore(rig.config(1), &file, RestoreMode::NewCluster(Signer::Any))
         .await
         .unwrap();
     rig.boot_all().await;

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use rivven_cluster::transport::random_bytes;
-use rivven_types::internal::lock;
+use rivven_types::{codes, internal::lock};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
@@ -22,7 +22,7 @@ use super::{
     type_check::Half,
 };
 use crate::{
-    error::{StateError, StateErrorKind},
+    error::StateError,
     machine::EncodedCommand,
     wire::{
         Answered, Batch, Commands, FetchAnswers, Key, MAX_BATCH, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, Propose,
@@ -150,8 +150,7 @@ impl Drop for Sending {
 
 impl Batcher {
     pub(super) fn new(route: Route) -> Result<Self, StateError> {
-        let id = random_bytes()
-            .map_err(|error| StateError::new(StateErrorKind::of_code(error.code()), &route.name, error))?;
+        let id = random_bytes().map_err(|error| StateError::new(error.code(), &route.name, &error))?;
         Ok(Self {
             route,
             id,
@@ -168,11 +167,7 @@ impl Batcher {
                     "the fixed limit of {} MiB of commands waits in this handle; back off and repeat",
                     MAX_WAITING_BYTES >> 20
                 );
-                return Err(StateError::new(
-                    StateErrorKind::Overloaded,
-                    &self.route.name,
-                    cause,
-                ));
+                return Err(StateError::new(codes::OVERLOADED, &self.route.name, cause));
             }
             let number = line.last + 1;
             line.last = number;
@@ -252,7 +247,7 @@ impl Batcher {
             let is_mixed = commands.iter().any(|command| !command.proposal.frees_space);
             let goes_again = |(command, result): &(Waiting, Answered)| {
                 let is_refused =
-                    |error: &StateError| error.is(StateErrorKind::SizeQuota) && !error.may_have_acted();
+                    |error: &StateError| error.is(codes::STATE_SIZE_QUOTA) && !error.may_have_acted();
                 is_mixed && command.proposal.frees_space && result.answer.as_ref().is_err_and(is_refused)
             };
             let deadline = latest_deadline(&commands);
@@ -272,7 +267,7 @@ impl Batcher {
                 result
                     .answer
                     .as_ref()
-                    .is_err_and(|error| error.is(StateErrorKind::AnswerLost))
+                    .is_err_and(|error| error.is(codes::ANSWER_LOST))
             };
             for (command, result) in open.extract_if(.., |(_, result)| !is_lacking(result)) {
                 largest_answer = largest_answer.max(result.answer.as_ref().map_or(0, Bytes::len));
@@ -419,10 +414,6 @@ impl Batcher {
     }
 
     fn stopped(&self) -> StateError {
-        StateError::new(
-            StateErrorKind::NotRunning,
-            &self.route.name,
-            "this node has stopped",
-        )
+        StateError::new(codes::NOT_RUNNING, &self.route.name, "this node has stopped")
     }
 }

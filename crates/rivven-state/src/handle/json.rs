@@ -4,6 +4,7 @@ use std::{fmt, time::Duration};
 
 use bytes::Bytes;
 use rivven_cluster::{calls::Requester, identity::Rights};
+use rivven_types::codes;
 use tokio::time::Instant;
 
 use super::{
@@ -11,7 +12,7 @@ use super::{
     route::{Route, Use},
 };
 use crate::{
-    error::{StateError, StateErrorKind},
+    error::StateError,
     wire::{
         Freshness, JsonCommand, JsonReply, ProposeJson, QueryBody, QueryJson, check_name, check_size, key_of,
     },
@@ -41,7 +42,7 @@ impl JsonHandle {
     /// # Errors
     /// The name is not valid.
     pub fn new(requester: impl Into<Requester>, name: &str) -> Result<Self, StateError> {
-        check_name(name).map_err(|rule| StateError::new(StateErrorKind::UnknownState, "?", rule))?;
+        check_name(name).map_err(|rule| StateError::new(codes::STATE_UNKNOWN, "?", rule))?;
         let route = Route::new(name, requester.into(), None);
         let rights = Rights::MEMBER;
         Ok(Self { route, rights })

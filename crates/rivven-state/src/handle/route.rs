@@ -15,18 +15,25 @@ use rivven_cluster::{
     transport::{CallCtx, CallError, Method, Rejection, TaskGroup},
 };
 use rivven_cluster_runtime::bootstrap::Locate;
-use rivven_types::internal::{Backoff, lock};
+use rivven_types::{
+    Explain as _, codes,
+    internal::{Backoff, lock},
+};
 use tokio::time::{Instant, sleep};
 
 use super::type_check::{Half, TypeCheck};
 use crate::{
-    error::{StateError, StateErrorKind},
+    error::StateError,
     wire::{Describe, Request},
 };
 
 /// Error codes with which a node says that it cannot serve the state at present. A handle adds these codes to the
 /// errors that the general retry policy for calls retries.
-const UNAVAILABLE_CODES: &[&str] = &["state-unavailable", "unknown-method", "not-running"];
+const UNAVAILABLE_CODES: &[&str] = &[
+    codes::STATE_UNAVAILABLE.as_str(),
+    codes::UNKNOWN_METHOD.as_str(),
+    codes::NOT_RUNNING.as_str(),
+];
 
 /// A call is retried only if at least this much time is left. A shorter attempt would just time out, and its timeout
 /// would hide the real cause of the failure.
@@ -164,14 +171,10 @@ impl Route {
                 Err(cause)
                     if self.types.is_none()
                         && self.requester.node_id().is_some()
-                        && cause.code() == "unknown-method" =>
+                        && cause.code() == codes::UNKNOWN_METHOD =>
                 {
                     let cause = "the program of this node runs no states; ask a node that runs it";
-                    return Ok(Err(StateError::new(
-                        StateErrorKind::UnknownState,
-                        &self.name,
-                        cause,
-                    )));
+                    return Ok(Err(StateError::new(codes::STATE_UNKNOWN, &self.name, cause)));
                 }
                 Err(cause) => {
                     failed(&self.explain(&cause));
@@ -264,15 +267,15 @@ impl Route {
     }
 
     fn explain(&self, error: &CallError) -> StateError {
-        let is_unavailable = error.code() == "shutting-down" || UNAVAILABLE_CODES.contains(&error.code());
+        let is_unavailable =
+            error.code() == codes::SHUTTING_DOWN || UNAVAILABLE_CODES.contains(&error.code());
         match error {
             CallError::NotSent { cause } if self.requester.node_id().is_some() => {
-                StateError::new(StateErrorKind::NotRunning, &self.name, cause).with_source(error.clone())
+                StateError::new(codes::NOT_RUNNING, &self.name, cause).with_source(error.clone())
             }
             // The node has refused this caller or this request, for example with the code `request-quota`.
             CallError::Rejected(rejection) if error.outcome() == Outcome::NotDone && !is_unavailable => {
-                let kind = StateErrorKind::of_code(&rejection.code);
-                StateError::new(kind, &self.name, &rejection.message).with_source(error.clone())
+                StateError::new(rejection.code(), &self.name, &rejection.message).with_source(error.clone())
             }
             _ => StateError::of_call(&self.name, error),
         }
@@ -296,6 +299,6 @@ fn without_effect(error: CallError) -> CallError {
 fn as_rejection(error: &StateError) -> Option<Rejection> {
     match error.may_have_acted() {
         true => error.is_transient().then(|| Rejection::maybe_executed(error)),
-        false => Some(Rejection::new(error.code(), error.to_string())),
+        false => Some(error.explain().into()),
     }
 }

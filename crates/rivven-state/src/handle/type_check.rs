@@ -2,12 +2,9 @@
 
 use std::sync::{Arc, Mutex};
 
-use rivven_types::internal::lock;
+use rivven_types::{codes, internal::lock};
 
-use crate::{
-    error::{StateError, StateErrorKind},
-    pin::Shapes,
-};
+use crate::{error::StateError, pin::Shapes};
 
 /// Number of programs whose types a handle remembers, besides its own. Two run during an upgrade.
 const MAX_CHECKED: usize = 3;
@@ -96,15 +93,15 @@ impl TypeCheck {
             return Ok(());
         };
         // A node that cannot decode a query returns `QueryFailed`. Report a wrong `Query` type with the same code.
-        let kind = if what == "Query" {
-            StateErrorKind::QueryFailed
+        let code = if what == "Query" {
+            codes::QUERY_FAILED
         } else {
-            StateErrorKind::Encoding
+            codes::STATE_ENCODING
         };
         let cause = format!(
             "this handle has another type of `{what}` than the nodes; check the name of the state, and use their types"
         );
-        Err(StateError::new(kind, name, cause))
+        Err(StateError::new(code, name, cause))
     }
 
     /// Returns the name of a message type that differs between this handle and the node's types `theirs`. `half`

@@ -12,6 +12,7 @@ use rivven_cluster::{
     transport::{Caller, Method, Rejection, Router},
 };
 use rivven_cluster_runtime::bootstrap::Locate;
+use rivven_types::codes;
 
 use super::{
     redirect::{self, AtStop},
@@ -19,7 +20,7 @@ use super::{
     replicas::Replicas,
 };
 use crate::{
-    error::{StateError, StateErrorKind},
+    error::StateError,
     machine::Hashing,
     replica::Replica,
     wire::{
@@ -47,11 +48,8 @@ fn register_commands(router: &Router, host: &Weak<Replicas>) {
             let mut routed = Routed::new(request, caller.deadline);
             routed.may_repeat = routed.request.body.key.is_some();
             if routed.may_repeat {
-                routed.lacks_answer = |_, served| {
-                    served
-                        .as_ref()
-                        .is_err_and(|error| error.is(StateErrorKind::AnswerLost))
-                };
+                routed.lacks_answer =
+                    |_, served| served.as_ref().is_err_and(|error| error.is(codes::ANSWER_LOST));
             }
             let served = route::<ProposeJson, _, _>(&host, routed, |replica, command, deadline| {
                 replica.propose_json(command.clone(), deadline).boxed()
@@ -112,7 +110,7 @@ fn lacks_answer(replica: Option<&Replica>, served: &Result<Submitted, StateError
         result
             .answer
             .as_ref()
-            .is_err_and(|error| error.is(StateErrorKind::AnswerLost))
+            .is_err_and(|error| error.is(codes::ANSWER_LOST))
     };
     let mut lost = results.iter().filter(is_lost);
     lost.any(|result| !replica.is_some_and(|replica| replica.has_answer(result.index)))
@@ -269,5 +267,5 @@ fn serve_until_stop<M: Method, F>(
 }
 
 fn stopped() -> Rejection {
-    Rejection::new("not-running", "the states of this node have stopped")
+    Rejection::new(codes::NOT_RUNNING, "the states of this node have stopped")
 }

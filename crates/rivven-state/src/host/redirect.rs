@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use rivven_cluster::transport::{Lifecycle, Rejection};
+use rivven_types::{Explanation, codes};
 use tokio::time::timeout;
 
 /// Time that the commands in progress get to finish. Without a quorum they never do.
@@ -63,7 +64,8 @@ impl Redirect {
 
 /// Rejection after which the clients of all releases ask for another node, and repeat the call there.
 pub(super) fn rejection() -> Rejection {
-    Rejection::new("shutting-down", "this node is stopping; call another node")
+    let error = Explanation::new(codes::SHUTTING_DOWN, "this node is stopping");
+    error.with_remedy("call another node").into()
 }
 
 #[cfg(test)]

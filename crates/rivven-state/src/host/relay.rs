@@ -9,10 +9,11 @@ use rivven_cluster::{
     transport::{CallCtx, Method},
 };
 use rivven_cluster_runtime::bootstrap::HostParts;
+use rivven_types::codes;
 use tokio::time::Instant;
 
 use crate::{
-    error::{StateError, StateErrorKind},
+    error::StateError,
     replica::Replica,
     wire::{AskReport, ReportRequest, Request},
 };
@@ -140,7 +141,7 @@ impl<B, R> Routed<B, R> {
         let ctx = CallCtx::until(self.deadline);
         let called = node.context.transport.call::<M>(other, request, ctx).await;
         let answer = called.unwrap_or_else(|failed| Err(StateError::of_call(&request.name, &failed)));
-        answer.map_err(|there| match there.is(StateErrorKind::UnknownState) {
+        answer.map_err(|there| match there.is(codes::STATE_UNKNOWN) {
             // Return this node's own error instead of `UnknownState`. That error would end the caller's retries,
             // although a third node may have the state. The request can reach a node whose program lacks the state if
             // that node is the cluster's leader.

@@ -4,13 +4,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use rivven_cluster::NodeId;
 use rivven_cluster_runtime::bootstrap::HostParts;
+use rivven_types::codes;
 
 use super::{redirect::Redirect, watches::Watches};
-use crate::{
-    error::{StateError, StateErrorKind},
-    replica::Replica,
-    wire::check_name,
-};
+use crate::{error::StateError, replica::Replica, wire::check_name};
 
 pub(super) struct Replicas {
     pub(super) node: Arc<HostParts>,
@@ -50,13 +47,13 @@ impl Replicas {
 
     /// Finds the replica of the state `name`, for a request from a handle.
     pub(super) fn find(&self, name: &str) -> Result<Arc<Replica>, StateError> {
-        check_name(name).map_err(|rule| StateError::new(StateErrorKind::UnknownState, "?", rule))?;
+        check_name(name).map_err(|rule| StateError::new(codes::STATE_UNKNOWN, "?", rule))?;
         let replica = self.all.get(name).cloned();
         replica.ok_or_else(|| {
             let me = self.me();
             let names = Vec::from_iter(self.all.keys());
             StateError::new(
-                StateErrorKind::UnknownState,
+                codes::STATE_UNKNOWN,
                 name,
                 format!("the program of node {me} runs only {names:?}"),
             )

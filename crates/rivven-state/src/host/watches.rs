@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
-use rivven_types::internal::lock;
+use rivven_types::{codes, internal::lock};
 
-use crate::error::{StateError, StateErrorKind};
+use crate::error::StateError;
 
 /// For each client name, the number of watches that are waiting on this node for a query's reply to change.
 #[derive(Default)]
@@ -29,7 +29,7 @@ impl Watches {
                 "{client} has {quota} watches of states on this node; end some, or ask an operator to raise \
                  `client-watches`"
             );
-            return Err(StateError::new(StateErrorKind::WatchQuota, name, cause));
+            return Err(StateError::new(codes::WATCH_QUOTA, name, cause));
         }
         counts.insert(client.to_owned(), count + 1);
         Ok(Held {

@@ -4,11 +4,12 @@
 use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
+use rivven_types::codes;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    error::{StateError, StateErrorKind},
+    error::StateError,
     machine::Program,
     queue::{Command, Kind},
     wire::{KEY_TIME, MAX_REPLY_BYTES},
@@ -174,7 +175,7 @@ impl Answers {
                 Ok(bytes.clone())
             }
             Some(Kept::Skipped) => Err(StateError::new(
-                StateErrorKind::CommandSkipped,
+                codes::COMMAND_SKIPPED,
                 name,
                 format!("an operator has skipped command {index}"),
             )),

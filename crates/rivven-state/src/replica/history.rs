@@ -5,6 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use rivven_cluster::{NodeId, transport::CallCtx};
+use rivven_types::codes;
 use tokio::time::{Instant, timeout_at};
 
 use super::data::Replica;
@@ -78,7 +79,7 @@ impl Replica {
             .await
         {
             Ok(Some(highest)) => highest >= index,
-            Err(error) if error.code() != "unknown-method" => return Some(Risk::Silent(node)),
+            Err(error) if error.code() != codes::UNKNOWN_METHOD => return Some(Risk::Silent(node)),
             // The node cannot tell what it has acknowledged, because it still starts, or runs a program without
             // this state. If the node is a voter in the state's Raft group, it once held a replica, so assume that it
             // may have applied the command.

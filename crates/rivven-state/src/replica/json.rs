@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rivven_types::codes;
 use tokio::time::Instant;
 
 use super::data::Replica;
 use crate::{
-    error::{StateError, StateErrorKind},
+    error::StateError,
     machine::{EncodedCommand, Failure, Hashing, JsonCodec},
     wire::{Answered, Commands, Freshness, JsonCommand, JsonReply, MAX_REPLY_BYTES, Submission, Submitted},
 };
@@ -67,7 +68,7 @@ impl Replica {
     fn json_codec(&self) -> Result<JsonCodec, StateError> {
         let cause = "it takes no JSON; set `SERVES_JSON` in its program";
         let codec = self.program.json;
-        codec.ok_or_else(|| StateError::new(StateErrorKind::ServesNoJson, &self.local.name, cause))
+        codec.ok_or_else(|| StateError::new(codes::STATE_SERVES_NO_JSON, &self.local.name, cause))
     }
 
     async fn to_json(
@@ -86,7 +87,7 @@ impl Replica {
                 let cause = format!(
                     "{what} has no form in JSON: {failure}; the keys of a map must be texts or numbers"
                 );
-                Err(StateError::new(StateErrorKind::QueryFailed, name, cause))
+                Err(StateError::new(codes::QUERY_FAILED, name, cause))
             }
         }
     }
@@ -95,6 +96,6 @@ impl Replica {
         let cause = format!(
             "the JSON is no {what} of this state: {failure}; write a variant as \"Name\" or {{\"Name\": FIELDS}}"
         );
-        StateError::new(StateErrorKind::Encoding, &self.local.name, cause)
+        StateError::new(codes::STATE_ENCODING, &self.local.name, cause)
     }
 }

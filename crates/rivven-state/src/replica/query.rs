@@ -3,6 +3,7 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use rivven_types::codes;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{
@@ -10,7 +11,7 @@ use super::{
     readers::MAX_WAITING,
 };
 use crate::{
-    error::{StateError, StateErrorKind},
+    error::StateError,
     machine::{Hashing, Reply},
     wire::{Freshness, MAX_REPLY_BYTES, MAX_WAIT, Reading, Replied},
 };
@@ -101,8 +102,7 @@ impl Replica {
         let name = &self.local.name;
         let crowded = || format!("the fixed limit of {MAX_WAITING} queries waits; back off and repeat");
         let asked = self.ask(query, lowest, hashing);
-        let mut asked =
-            pin!(asked.ok_or_else(|| StateError::new(StateErrorKind::Overloaded, name, crowded()))?);
+        let mut asked = pin!(asked.ok_or_else(|| StateError::new(codes::OVERLOADED, name, crowded()))?);
         let mut answer = timeout_at(deadline.min(Instant::now() + HURRY_AFTER), &mut asked).await;
         if answer.is_err() {
             self.readers.hurry(&self.local.node.tasks);
@@ -114,7 +114,7 @@ impl Replica {
             .ok()
             .flatten()
             .ok_or_else(|| self.unavailable("this replica loads its data"))?;
-        let reply = reply.map_err(|failure| StateError::new(StateErrorKind::QueryFailed, name, failure))?;
+        let reply = reply.map_err(|failure| StateError::new(codes::QUERY_FAILED, name, failure))?;
         match reply.bytes.len() {
             size if size > MAX_REPLY_BYTES => {
                 Err(StateError::too_large(name, "the reply", size, MAX_REPLY_BYTES))

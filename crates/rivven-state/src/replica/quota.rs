@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use rivven_types::internal::lock;
+use rivven_types::{codes, internal::lock};
 use tokio::time::Instant;
 
 use super::data::Replica;
-use crate::error::{StateError, StateErrorKind};
+use crate::error::StateError;
 
 const SETTING: &str = "state-size";
 
@@ -35,7 +35,7 @@ impl Replica {
              settings set {SETTING} SIZE`",
             size.bytes
         );
-        Err(StateError::new(StateErrorKind::SizeQuota, &local.name, cause))
+        Err(StateError::new(codes::STATE_SIZE_QUOTA, &local.name, cause))
     }
 
     async fn measure_size(self: Arc<Self>, index: u64) {

@@ -3,11 +3,12 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use rivven_cluster::{Consistency, NodeId, RaftNode, monitoring::Role, services::BackupPart};
+use rivven_types::codes;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::data::{Purpose, Replica};
 use crate::{
-    error::{StateError, StateErrorKind},
+    error::StateError,
     local::{MAX_DELAY, Phase, Progress},
     pin::Shapes,
     sequencer::Sequencer,
@@ -72,7 +73,7 @@ impl Replica {
                         "its data ends before command {index}, and {risk}; follow `rivven-node status`, or save what \
                          there is with `--stale`"
                     );
-                    return Err(StateError::new(StateErrorKind::Stopped, &self.local.name, cause));
+                    return Err(StateError::new(codes::STATE_STOPPED, &self.local.name, cause));
                 }
                 Freshness::AtLeast(progress.index)
             }
@@ -162,7 +163,7 @@ impl Replica {
         }
         let view = self.group.view.borrow();
         if let Some(cause) = view.loss(&self.local.name) {
-            return Err(StateError::new(StateErrorKind::Stopped, &self.local.name, cause));
+            return Err(StateError::new(codes::STATE_STOPPED, &self.local.name, cause));
         }
         // If this replica is a follower and lags, return an error. The request is then forwarded to the leader. If this
         // replica is the leader, serve the request despite the lag, because there is no node to forward it to.
@@ -205,7 +206,7 @@ impl Replica {
                 cause,
                 is_alone: false,
                 ..
-            } => StateError::new(StateErrorKind::Stopped, &self.local.name, cause),
+            } => StateError::new(codes::STATE_STOPPED, &self.local.name, cause),
             Phase::Stopped { cause, .. } | Phase::Refilling(cause) => self.unavailable(cause),
             Phase::Opening | Phase::Searching => self.unavailable("this replica loads its data"),
             Phase::Applying => self.unavailable(format!(

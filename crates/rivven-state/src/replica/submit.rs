@@ -7,13 +7,13 @@ use rivven_cluster::{
     Consistency, Outcome, RaftNode,
     raft::{ProposeError, sessions::ProposeOptions},
 };
-use rivven_types::internal::lock;
+use rivven_types::{codes, internal::lock};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{data::Replica, serve::remaining};
 use crate::{
-    error::{StateError, StateErrorKind},
+    error::StateError,
     local::{Phase, upgrade},
     machine::EncodedCommand,
     sequencer::{Entry, MAX_KEYS, Placement, Sequenced, Sequencer},
@@ -159,7 +159,7 @@ impl Replica {
     fn check_room(self: &Arc<Self>, is_limited: bool) -> Result<(), StateError> {
         let local = &self.local;
         match local.free_space.shortage(&local.node.tasks) {
-            Some(cause) => Err(StateError::new(StateErrorKind::DiskFull, &local.name, cause)),
+            Some(cause) => Err(StateError::new(codes::STATE_DISK_FULL, &local.name, cause)),
             None if is_limited => self.check_quota(),
             None => Ok(()),
         }
@@ -221,7 +221,7 @@ impl Replica {
                  `rivven-node status` shows their versions",
                 record.version
             );
-            return Err(StateError::new(StateErrorKind::UpgradePending, name, cause));
+            return Err(StateError::new(codes::STATE_UPGRADE_PENDING, name, cause));
         }
         let progress = local.progress.borrow().clone();
         if progress.phase != Phase::Applying {
@@ -330,7 +330,7 @@ fn key_reused(name: &str) -> StateError {
         "this caller has used the key for another command within {} s; give each command its own key",
         KEY_TIME.as_secs()
     );
-    StateError::new(StateErrorKind::KeyReused, name, cause)
+    StateError::new(codes::COMMAND_KEY_REUSED, name, cause)
 }
 
 fn too_many_keys(name: &str) -> StateError {
@@ -338,5 +338,5 @@ fn too_many_keys(name: &str) -> StateError {
         "this caller has its share of the fixed limit of {MAX_KEYS} keys in {} s; send fewer commands with a key",
         KEY_TIME.as_secs()
     );
-    StateError::new(StateErrorKind::TooManyKeys, name, cause)
+    StateError::new(codes::TOO_MANY_COMMAND_KEYS, name, cause)
 }

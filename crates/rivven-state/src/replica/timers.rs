@@ -7,11 +7,7 @@ use rivven_types::internal::Backoff;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::data::Replica;
-use crate::{
-    error::{StateError, StateErrorKind},
-    local::Phase,
-    machine::Timer,
-};
+use crate::{error::StateError, findings::STATE_WORK_FAILED, local::Phase, machine::Timer};
 
 /// Id under which the timer task records its failures with `Replica::note_work`. The other background tasks of the
 /// leader, which run effects, use the ids from 1 upwards.
@@ -72,7 +68,7 @@ pub(super) async fn run(replica: &Arc<Replica>) {
                 let cause = format!(
                     "its command has left it due {MAX_EQUAL_TIMERS} times; let that command remove it"
                 );
-                step = Err(StateError::new(StateErrorKind::WorkFailed, &local.name, cause));
+                step = Err(StateError::new(STATE_WORK_FAILED.code, &local.name, cause));
             }
         }
         let failure = step.as_ref().err().filter(|error| !error.is_transient());
@@ -131,7 +127,7 @@ async fn step(replica: &Arc<Replica>, took: &mut Duration) -> Result<Step, State
         replica.begin_version(version, deadline).await?;
         return Ok(Step::Proposed(None));
     }
-    let timer = timer.map_err(|failure| StateError::new(StateErrorKind::WorkFailed, &local.name, failure))?;
+    let timer = timer.map_err(|failure| StateError::new(STATE_WORK_FAILED.code, &local.name, failure))?;
     let Some(timer) = timer else {
         return Ok(Step::Wait(None));
     };

@@ -13,7 +13,7 @@ use rivven_cluster::{
     NodeId,
     transport::{CallCtx, Offered, Rejection, TransferCtx},
 };
-use rivven_types::internal::lock;
+use rivven_types::{codes, internal::lock};
 use tokio::{
     sync::{mpsc, oneshot},
     time::timeout,
@@ -200,7 +200,7 @@ impl Replica {
 
     /// Hands an incoming image transfer to the task that has requested the image, and waits until the transfer ends.
     pub(crate) async fn accept(&self, request: &ImageRequest, offered: Offered) -> Result<(), Rejection> {
-        let unexpected = || Rejection::new("state-unavailable", "this node does not wait for the image");
+        let unexpected = || Rejection::new(codes::STATE_UNAVAILABLE, "this node does not wait for the image");
         let ExpectedImage { arrived, .. } = lock(&self.expected)
             .take_if(|expected| expected.request == *request)
             .ok_or_else(unexpected)?;

@@ -36,7 +36,8 @@ use rivven_admin::HealthService;
 use rivven_cluster::{
     Client, ClientConfig, Cluster, ClusterConfig, Outcome, StartError,
     identity::{self, KeyGrant, KeyGrants, Label, SanTemplate},
-    offline,
+    lifecycle::BackupOptions,
+    offline::{self, RestoreMode, Signer},
 };
 use rivven_state::{Messages, Replicated, StateError, prelude::*};
 use serde::{Deserialize, Serialize};
@@ -107,7 +108,10 @@ async fn a_ledger_is_streamed_to_an_empty_replica_and_into_a_backup() {
     nodes[2].wait_ready(LIMIT).await.unwrap();
     assert_eq!(ledger(&nodes[2]).query(Local, "ann".into()).await, Ok(60));
 
-    let mut backup = nodes[2].backup_stale(LIMIT).await.unwrap();
+    let mut backup = nodes[2]
+        .backup(BackupOptions::within(LIMIT).stale())
+        .await
+        .unwrap();
     let mut bytes = Vec::new();
     while let Some(chunk) = backup.next().await.unwrap() {
         bytes.extend(chunk);
@@ -116,14 +120,9 @@ async fn a_ledger_is_streamed_to_an_empty_replica_and_into_a_backup() {
     assert_eq!(code(first.propose(salary(0)).await), "not-running");
     let file = rig.path().join("backup");
     std::fs::write(&file, bytes).unwrap();
-    assert!(
-        rivven_cluster::raft::recovery::verify_backup(&file)
-            .unwrap()
-            .states["ledger"]
-            > 60 * 60_000
-    );
+    assert!(offline::verify_backup(&file, Signer::Any).unwrap().states["ledger"] > 60 * 60_000);
     let new = Rig::new(1);
-    offline::restore_from_any_signer(new.config(1), &file)
+    offline::restore(new.config(1), &file, RestoreMode::NewCluster(Signer::Any))
         .await
         .unwrap();
     let restored = start(new.config(1)).await.unwrap();

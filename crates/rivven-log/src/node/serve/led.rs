@@ -4,17 +4,17 @@
 use std::{sync::Arc, time::Duration};
 
 use rivven_cluster::{Lapsed, Lead, transport::Rejection};
-use rivven_types::internal::lock;
+use rivven_types::{Explanation, codes, internal::lock};
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
     error::Refusal,
     node::{
-        backups::restoring_message,
+        backups::restoring,
         state::{Node, Replica, Status},
     },
     protocol::Watermark,
-    wire::{NOT_RESTORING, RESTORING, Target},
+    wire::Target,
 };
 
 /// A call waits at most this long for this node to be confirmed as the new leader. After the timeout the client
@@ -32,6 +32,12 @@ pub(super) enum Stop {
 impl From<Refusal> for Stop {
     fn from(refusal: Refusal) -> Self {
         Self::Refused(refusal)
+    }
+}
+
+impl From<Explanation> for Stop {
+    fn from(error: Explanation) -> Self {
+        Self::Rejected(error.into())
     }
 }
 
@@ -62,8 +68,7 @@ impl Led {
     pub(super) fn find(node: &Node, target: &Target) -> Result<Self, Stop> {
         let led = Self::find_any(node, target)?;
         if node.is_restoring(target.topic_id) {
-            let message = restoring_message(&target.topic);
-            return Err(Stop::Rejected(Rejection::new(RESTORING, message)));
+            return Err(restoring(&target.topic).into());
         }
         Ok(led)
     }
@@ -72,11 +77,9 @@ impl Led {
     pub(super) fn find_restoring(node: &Node, target: &Target) -> Result<Self, Stop> {
         let led = Self::find_any(node, target)?;
         if !node.is_restoring(target.topic_id) {
-            let message = format!(
-                "topic `{}` is in use, and takes no saved records; restore under another name",
-                target.topic
-            );
-            return Err(Stop::Rejected(Rejection::new(NOT_RESTORING, message)));
+            let cause = format!("topic `{}` is in use, and takes no saved records", target.topic);
+            let error = Explanation::new(codes::TOPIC_NOT_RESTORING, cause);
+            return Err(error.with_remedy("restore under another name").into());
         }
         Ok(led)
     }

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use rivven_cluster::{Lapsed, transport::Rejection};
+use rivven_cluster::Lapsed;
+use rivven_types::{Explanation, codes};
 
 use super::{
     appends::{LARGE_APPEND_BYTES, admit, check_followers, give_way, paced, unknown},
@@ -68,11 +69,12 @@ async fn commit(node: &Arc<Node>, led: &mut Led, saved: SavedBatches, bytes: usi
         }
         Restored::DiskFull => Err(give_way(node, led)),
         Restored::Conflict => {
-            let message = format!(
-                "partition {} ends at offset {end}, and the saved records do not continue it; restore under another name",
+            let cause = format!(
+                "partition {} ends at offset {end}, and the saved records do not continue it",
                 led.lead.replica()
             );
-            Err(Stop::Rejected(Rejection::new("restore-conflict", message)))
+            let error = Explanation::new(codes::RESTORE_CONFLICT, cause);
+            Err(error.with_remedy("restore under another name").into())
         }
     }
 }

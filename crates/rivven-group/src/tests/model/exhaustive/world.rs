@@ -387,7 +387,7 @@ impl World {
         }
         valid.sort_by_key(|claim| claim.partition);
         valid
-            .windows(2)
-            .any(|pair| pair[0].partition == pair[1].partition)
+            .array_windows()
+            .any(|[one, next]| one.partition == next.partition)
     }
 }
