@@ -123,7 +123,7 @@ const COMPONENT_TESTS: &[Row] = &[
     ("test-group", "unit rivven-group"),
     ("test-state", "unit rivven-state"),
     ("test-released", "test --workspace --test released"),
-    ("test-xtask", "test --workspace --bin xtask --bin xtask-bench --bin xtask-checks --bin xtask-fuzz --bin xtask-scenarios"),
+    ("test-xtask", "test --workspace --bin xtask --bin xtask-bench --bin xtask-checks --bin xtask-fuzz --bin xtask-reference --bin xtask-scenarios"),
     ("test-scenarios", "unit xtask-scenarios"),
     ("test-xtask-support", "unit xtask-support"),
 ];
