@@ -6,6 +6,9 @@ use rivven_types::{Code, codes};
 
 use crate::{KvCommand, KvOp, KvResponse, KvStore, KvUse, Lifetime, Refusal, owner::key_bytes};
 
+/// Default number of leases that all clients together may have.
+const MAX_CLIENT_LEASES: u64 = 90_000;
+
 /// Limits for commands of clients. Commands of members are counted, and never refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KvQuotas {
@@ -28,7 +31,7 @@ impl Default for KvQuotas {
             total: KvUse {
                 keys: 10_000_000,
                 bytes: 4 << 30,
-                leases: 90_000,
+                leases: MAX_CLIENT_LEASES,
             },
         }
     }
