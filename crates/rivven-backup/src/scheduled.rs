@@ -45,7 +45,7 @@ use crate::{
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Delay before a failed backup is retried.
-const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Adds the records of all topics to the scheduled backups of this node, if any node stores records and
 /// `config.backup.records` is not `false`. Runs `config.backup.copy_program` after each backup, if that is set.

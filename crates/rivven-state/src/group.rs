@@ -44,7 +44,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_se
 const MAX_FAILURES: u32 = 3;
 
 /// If the Raft node has run for longer than this, its earlier failures no longer count.
-const STEADY_TIME: Duration = Duration::from_secs(60);
+const STEADY_TIME: Duration = Duration::from_mins(1);
 
 /// Result of one attempt to take part in a state's Raft group.
 ///

@@ -38,7 +38,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time limit for each of two steps of a shutdown: handing over the leadership of all states, and closing all states.
-const STOP_TIME: Duration = Duration::from_secs(60);
+const STOP_TIME: Duration = Duration::from_mins(1);
 
 pub(crate) struct Host {
     /// States of the program, until the service starts them.

@@ -15,7 +15,7 @@ use tokio::{
 use crate::{backups::Backups, error::ArchiveError};
 
 /// Delay before a failed copy is repeated.
-const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The program is killed after this time, or after the interval of the backups if that is longer.
 const MIN_TIME_LIMIT: Duration = Duration::from_hours(6);
@@ -197,7 +197,7 @@ mod tests {
         drop(running.keeper.as_mut().unwrap().stdin.take());
         // The output ends once no process has it open.
         let mut output = running.program.stdout.take().unwrap();
-        let ended = timeout(Duration::from_secs(60), output.read(&mut [0])).await;
+        let ended = timeout(Duration::from_mins(1), output.read(&mut [0])).await;
         assert_eq!(ended.unwrap().unwrap(), 0);
     }
 }

@@ -33,7 +33,7 @@ rivven_types::define_metrics! {
 /// and a minute.
 pub(super) fn pause_after_scan(took: Duration) -> Duration {
     took.saturating_mul(100)
-        .clamp(Duration::from_secs(5), Duration::from_secs(60))
+        .clamp(Duration::from_secs(5), Duration::from_mins(1))
 }
 
 pub(super) struct Service {

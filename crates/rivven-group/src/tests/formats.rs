@@ -50,7 +50,7 @@ fn the_beginning_of_a_group_is_the_last_partition_of_the_topic() {
 }
 
 #[test]
-fn an_offset_keeps_its_epoch_in_bytes_that_earlier_releases_ignore() {
+fn an_offset_keeps_its_epoch_in_appended_bytes() {
     let position = Position::new(LeaderEpoch(7), 300);
     for (offset, bytes) in [
         (Offset::from(300), &b"\x01\xac\x02\0"[..]),
@@ -157,7 +157,7 @@ fn messages_keep_their_bytes() {
 }
 
 #[test]
-fn an_eviction_looks_like_a_replacement_to_earlier_releases() {
+fn an_eviction_is_sent_as_a_replacement_with_an_exact_answer() {
     check_sent(&Step::Evict, b"\x03");
     check_sent(&Reply::new(Answer::Evicted, 2, vec![]), b"\x04\x02\0\x01\x08");
     assert_eq!(postcard::from_bytes::<Reply>(b"\x04\x02\0").unwrap().exact, None);

@@ -20,7 +20,7 @@ use crate::wire::{Append, AppendRequest, SingleAppend};
 /// The retry carries the batch's age: the time since the batch was first sent. From the age, the leader decides whether
 /// it may have stored the batch and since forgotten the producer. Too low an age could cause a duplicate, so the client
 /// adds the call's timeout to the age, to cover the time in transit.
-const REPEAT_TIMEOUT: Duration = Duration::from_secs(60);
+const REPEAT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Point in time by both the monotonic clock and the wall clock. Neither is enough alone: the monotonic clock stops
 /// while the machine sleeps, and the wall clock can be set back.

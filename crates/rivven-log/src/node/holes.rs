@@ -38,7 +38,7 @@ const SEARCH_PAUSE: Duration = Duration::from_secs(1);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout of a call of [`Verify`].
-const VERIFY_TIMEOUT: Duration = Duration::from_secs(60);
+const VERIFY_TIMEOUT: Duration = Duration::from_mins(1);
 /// Maximum number of reads that the leader makes to answer one call of [`Verify`].
 const VERIFY_READS: usize = 8;
 

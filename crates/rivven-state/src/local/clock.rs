@@ -17,7 +17,7 @@ use crate::wire::AskTime;
 const REFRESH_AGE: Duration = Duration::from_secs(10);
 
 /// If the last measurement of the voters' clocks is this old, a command waits for a new measurement.
-const MAX_AGE: Duration = Duration::from_secs(60);
+const MAX_AGE: Duration = Duration::from_mins(1);
 
 // Otherwise commands would wait for each measurement, instead of using the previous one meanwhile.
 const _: () = assert!(MAX_AGE.as_millis() > REFRESH_AGE.as_millis());

@@ -102,7 +102,7 @@ impl<S: DiskState> Replica<S> {
     /// 1. The replica writes an image of its own. If both images are equal, the check passes.
     /// 2. The images differ, which proves nothing if equal data can give different images. If the sender has appended
     ///    the hash of its `write_content`, that hash decides.
-    /// 3. Backups and nodes up to release 0.1.4 append no hash. The check then fails only on proof of a difference:
+    /// 3. A backup has no hash. The check then fails only on proof of a difference:
     ///    - The state has the default `write_content`, and so promises equal images for equal data.
     ///    - The image has the bytes of `write_content`, and differs from `source` in more than its order.
     ///    - The sender has appended the sum of its `write_content`, and the replica has another.

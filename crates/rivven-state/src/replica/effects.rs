@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Time limit of one attempt.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Delay before a retry, after the result of an effect was refused or the pending effects could not be read.
 const PAUSE: Duration = Duration::from_secs(1);

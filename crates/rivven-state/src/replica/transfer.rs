@@ -45,7 +45,7 @@ const SPACE_CHECK_BYTES: u64 = 1 << 20;
 ///
 /// - As the timeout of the `SendImage` call. During that call, the sender catches up and captures its data.
 /// - As the idle timeout of the transfer. The transfer fails if no bytes are written or read for this long.
-const IMAGE_TIMEOUT: Duration = Duration::from_secs(60);
+const IMAGE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Timeout for each of these three waits when a replica copies the data of another replica:
 ///

@@ -30,7 +30,7 @@ use crate::{
 
 /// Minimum time between two resignations of a leader because its disk is full. Without this limit, the leadership would
 /// rotate endlessly when all disks are full.
-const RESIGNATION_INTERVAL: Duration = Duration::from_secs(60);
+const RESIGNATION_INTERVAL: Duration = Duration::from_mins(1);
 
 /// While a leader resigns because its disk is full, it tells clients to retry at the next leader. After this time, it
 /// reports the full disk to clients instead. The limit is needed because a resignation requires a quorum and may never

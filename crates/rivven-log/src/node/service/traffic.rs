@@ -15,7 +15,7 @@ const MIN_TIME_MS: u64 = 30_000;
 
 /// If a replica gets no append for this long, its append rate counts as zero. Otherwise a finished import would still
 /// count as traffic, and could cause a partition to be moved.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE: Duration = Duration::from_mins(1);
 
 /// Offset range and size of one in-sync replica.
 pub(in crate::node) struct Stored {
