@@ -23,20 +23,21 @@ const TRAILER_HASH: u8 = 2;
 /// Checksums of the sender's data, which may follow an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Trailer {
-    /// Sum that ignores the order of the bytes. It precedes the hash, where 0.1.5 expects it.
+    /// Sum that ignores the order of the bytes. No receiver uses it, but one of 0.1.5 expects it before the hash.
     pub(crate) sum: [u8; 8],
-    /// Hash of the bytes in their order. `None` if the trailer ends before it.
-    pub(crate) hash: Option<u64>,
+    /// Hash of the bytes in their order.
+    pub(crate) hash: u64,
 }
 
 impl Trailer {
     pub(crate) fn to_bytes(self) -> Vec<u8> {
-        let mut bytes = [&[TRAILER_SUM][..], &self.sum].concat();
-        if let Some(hash) = self.hash {
-            bytes.push(TRAILER_HASH);
-            bytes.extend(hash.to_le_bytes());
-        }
-        bytes
+        [
+            &[TRAILER_SUM][..],
+            &self.sum,
+            &[TRAILER_HASH],
+            &self.hash.to_le_bytes(),
+        ]
+        .concat()
     }
 }
 
@@ -179,7 +180,7 @@ impl<'a> ImageReader<'a> {
     /// read.
     pub(crate) fn trailer(&mut self) -> Option<Trailer> {
         let sum = self.trailer_field(TRAILER_SUM)?;
-        let hash = self.trailer_field(TRAILER_HASH).map(u64::from_le_bytes);
+        let hash = u64::from_le_bytes(self.trailer_field(TRAILER_HASH)?);
         Some(Trailer { sum, hash })
     }
 
@@ -293,18 +294,15 @@ mod tests {
     }
 
     #[test]
-    fn a_trailer_begins_as_in_release_0_1_4_and_may_end_there() {
-        let released = [1, 7, 7, 7, 7, 7, 7, 7, 7];
-        let hashed = [&released[..], &[2, 9, 0, 0, 0, 0, 0, 0, 0]].concat();
-        for (hash, encoded) in [(None, &released[..]), (Some(9), &hashed)] {
-            let trailer = Trailer { sum: [7; 8], hash };
-            assert_eq!(trailer.to_bytes(), encoded);
-            let bytes = [&image(b"bank")[..], &[0, 0], encoded].concat();
-            let mut input = bytes.as_slice();
-            let mut reader = ImageReader::new(&mut input).unwrap();
-            reader.read_to_end(&mut Vec::new()).unwrap();
-            assert_eq!(reader.trailer(), Some(trailer));
-        }
+    fn a_trailer_has_the_sum_before_the_hash() {
+        let encoded = [1, 7, 7, 7, 7, 7, 7, 7, 7, 2, 9, 0, 0, 0, 0, 0, 0, 0];
+        let trailer = Trailer { sum: [7; 8], hash: 9 };
+        assert_eq!(trailer.to_bytes(), encoded);
+        let bytes = [&image(b"bank")[..], &[0, 0], &encoded].concat();
+        let mut input = bytes.as_slice();
+        let mut reader = ImageReader::new(&mut input).unwrap();
+        reader.read_to_end(&mut Vec::new()).unwrap();
+        assert_eq!(reader.trailer(), Some(trailer));
     }
 
     #[test]

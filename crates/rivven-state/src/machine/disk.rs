@@ -105,7 +105,6 @@ impl<S: DiskState> Replica<S> {
     /// 3. A backup has no hash. The check then fails only on proof of a difference:
     ///    - The state has the default `write_content`, and so promises equal images for equal data.
     ///    - The image has the bytes of `write_content`, and differs from `source` in more than its order.
-    ///    - The sender has appended the sum of its `write_content`, and the replica has another.
     fn check_equals_source(&self, source: &Checksums, received: &mut ImageReader<'_>) -> Result<(), Failure> {
         let image = Checksums::of(self.image()?)?;
         if image.hash() == source.hash() {
@@ -115,13 +114,11 @@ impl<S: DiskState> Replica<S> {
         let content = Checksums::of(self.comparable()?)?;
         let has_default_content = HAS_DEFAULT_CONTENT.get();
         let is_reordered = image.sum() == source.sum();
-        let trailer = received.trailer();
-        let differs = match trailer.and_then(|trailer| trailer.hash) {
-            Some(hash) => hash != content.hash(),
+        let differs = match received.trailer() {
+            Some(trailer) => trailer.hash != content.hash(),
             None => {
                 let is_content = content.sum() == image.sum();
-                let has_other_sum = trailer.is_some_and(|trailer| trailer.sum != content.sum().to_bytes());
-                has_other_sum || is_content && (has_default_content || !is_reordered)
+                is_content && (has_default_content || !is_reordered)
             }
         };
         if !differs {
@@ -356,11 +353,10 @@ mod tests {
     #[derive(Clone, Copy, Debug)]
     enum Sender {
         Backup,
-        Release014,
         Current,
     }
 
-    const SENDERS: [Sender; 3] = [Sender::Backup, Sender::Release014, Sender::Current];
+    const SENDERS: [Sender; 2] = [Sender::Backup, Sender::Current];
 
     /// Whether a copy of a state with these `rows` may serve.
     fn is_accepted<S: DiskState>(new: fn(Vec<[u8; 2]>) -> S, rows: &[[u8; 2]], sender: Sender) -> bool {
@@ -374,10 +370,9 @@ mod tests {
         let sum = content.sum().to_bytes();
         let trailer = match sender {
             Sender::Backup => None,
-            Sender::Release014 => Some(Trailer { sum, hash: None }),
             Sender::Current => Some(Trailer {
                 sum,
-                hash: Some(content.hash()),
+                hash: content.hash(),
             }),
         };
         bytes.extend(trailer.into_iter().flat_map(Trailer::to_bytes));

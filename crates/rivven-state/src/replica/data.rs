@@ -321,7 +321,7 @@ fn write_trailer(comparable: Content, out: &mut dyn Write) -> Result<(), Failure
     comparable(&mut summing)?;
     let trailer = Trailer {
         sum: summing.checksums.sum().to_bytes(),
-        hash: Some(summing.checksums.hash()),
+        hash: summing.checksums.hash(),
     };
     summing.out.write_all(&trailer.to_bytes()).map_err(Failure::new)
 }
