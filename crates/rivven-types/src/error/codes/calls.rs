@@ -35,7 +35,8 @@ codes! {
             => "run one release; check the certificates",
     }
     UNKNOWN_METHOD = "unknown-method", Unavailable, Refused {
-        "the peer does not serve this call" => "run one release on all nodes",
+        "the peer does not serve this call: it is starting, or runs another release or program"
+            => "repeat the call. If the error persists, run one release on all nodes",
     }
     WRONG_CLASS = "wrong-class", Invalid, Refused {
         "the peer does not serve this call" => "run one release on all nodes",

@@ -83,15 +83,16 @@ codes! {
     }
     KEY_NOT_GRANTED = "key-not-granted", Denied {
         "the certificate of the client [does not allow](operating/secure.md#clients-with-few-keys) a key \
-         that the command uses; nothing was changed"
-            => "use the keys that the message lists, or another certificate",
-        "the token or certificate does not allow these keys" => "use one with the prefix of these keys",
+         that the command uses, and nothing was changed. The message lists the allowed keys"
+            => "use those keys, or another certificate",
+        "the token or certificate of an HTTP request does not allow these keys"
+            => "use one with the prefix of these keys",
     }
     BAD_GRANT = "bad-grant", Usage {
         "`cert issue` got more than 64 key prefixes, one above 512 bytes, or any for an admin"
-            => "use fewer or shorter ones, or name another role",
-        "a new token has an unknown role, an invalid key prefix, or the role `admin` with prefixes"
-            => "correct it as the message says",
+            => "use fewer or shorter prefixes, or name another role",
+        "a new token has an invalid key prefix, or the role `admin` with prefixes"
+            => "use fewer or shorter prefixes, or name another role",
     }
     AUTHORITY_IN_USE = "authority-in-use", Conflict {
         "the next step of `cert rotate-ca` would lock out the holders of some certificates, so the step \
@@ -111,7 +112,8 @@ codes! {
     AUTHORITY_CHANGED_ELSEWHERE = "authority-changed-elsewhere", Conflict {
         "a member trusts an authority that is missing from the directory given to `cert rotate-ca`. \
          Nothing was changed"
-            => "see the list below this table",
+            => "run `cert rotate-ca` with the directory in which the rotation began. [The \
+                manual](errors.md#certificates-and-keys) has the other cases",
     }
     RIGHTS_UNKNOWN = "rights-unknown", Usage {
         "`cert issue` names no rights for a client or operator, and the directory of the authority cannot \

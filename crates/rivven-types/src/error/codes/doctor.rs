@@ -4,7 +4,7 @@ codes! {
     OF_DOCTOR = "doctor";
 
     MEASUREMENTS = "measurements", Failed {
-        "a node sent none: it does not answer, or runs an earlier release" => "see `rivven-node status`",
+        "a node sent none, because it does not answer" => "see `rivven-node status`",
     }
     DISK_SYNC = "disk-sync", Failed {
         "the median of 20 synced writes exceeds a quarter of the election timeout, or one exceeds all of \

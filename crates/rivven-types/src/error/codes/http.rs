@@ -37,16 +37,13 @@ codes! {
         "the token has expired" => "send a valid token",
     }
     BAD_ROLE = "bad-role", Invalid {
-        "a new token has an unknown role, an invalid key prefix, or the role `admin` with prefixes"
-            => "correct it as the message says",
+        "a new token has an unknown role" => "choose one of the [roles](operating/secure.md#roles)",
     }
     BAD_API_TOKEN = "bad-api-token", Invalid {
-        "the name of a new token is invalid, or its life is not between 1 minute and 10 years"
-            => "correct it",
+        "the name of a new token is invalid" => "correct it",
     }
     API_TOKEN_LIFE = "api-token-life", Invalid {
-        "the name of a new token is invalid, or its life is not between 1 minute and 10 years"
-            => "correct it",
+        "the life of a new token is not between 1 minute and 10 years" => "choose a value in this range",
     }
     API_TOKEN_EXISTS = "api-token-exists", Conflict {
         "a valid token has this name" => "choose another name, or revoke it first",
@@ -69,10 +66,10 @@ codes! {
             => "open the page of the node, or use another program",
     }
     UNKNOWN_PATH = "unknown-path", NotFound {
-        "the path, health check or key does not exist" => "check the name",
+        "nothing is served at this path" => "choose one of the [routes](operating/routes.md)",
     }
     UNKNOWN_CHECK = "unknown-check", NotFound {
-        "the path, health check or key does not exist" => "check the name",
+        "the health check does not exist" => "check the name",
     }
     METHOD_NOT_ALLOWED = "method-not-allowed", WrongMethod {
         "the path does not accept this method" => "use a method from the `Allow` header",
@@ -112,8 +109,9 @@ codes! {
             => "start the node, or give the right address",
     }
     REMOTE_ADMIN_UNSUPPORTED = "remote-admin-unsupported", Unavailable {
-        "the node does not serve administration over QUIC: it runs an earlier release, or is starting"
-            => "name another node with `--server`, upgrade it, or run the command on its machine",
+        "the node does not serve administration over QUIC: it is starting, or its program has no admin \
+         API"
+            => "name another node with `--server`, or run the command on its machine",
     }
     NO_ANSWER = "no-answer", Unknown {
         "the node did not answer in time" => "check its log",

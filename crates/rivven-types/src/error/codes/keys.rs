@@ -14,20 +14,22 @@ codes! {
             => "back off, then repeat",
     }
     NOT_READY = "not-ready", Unavailable {
-        "the cluster is not founded yet, or this node is stopping" => "wait, or ask another node",
-        "the node waits for the condition in the message" => "wait, or read `/readyz`",
+        "the cluster is not founded yet, or this node is stopping"
+            => "wait until `/readyz` passes, or ask another node",
+        "the node waits for the condition in the message"
+            => "wait until `/readyz` passes, or ask another node",
     }
     STOPPED = "stopped", Unavailable {
         "this node has stopped" => "ask another node",
     }
     DISK_FULL = "disk-full", Unavailable {
-        "the disk of this node is full" => "ask another node, or free some space",
-        "the disk is full, so the node cannot start"
-            => "free some space; do not use another directory, because this one contains the node's votes",
-        "the disk is full. The node stops leading, and takes no part in the Raft group. No acknowledged \
-         write is lost"
-            => "free some space. The node resumes as soon as it can write 8 MiB. If `log.journal` is \
-                larger than that, the node needs as much space as that file has",
+        "the disk of this node is full. The node stops leading, and takes no part in the Raft group. No \
+         acknowledged write is lost. The node resumes as soon as it can write 8 MiB, or the size of \
+         `log.journal` if that is more"
+            => "free some space, and meanwhile ask another node",
+        "the disk is full, so the node cannot start. Do not use another directory, because this one \
+         contains the node's votes"
+            => "free some space, and meanwhile ask another node",
     }
     COMMAND_TOO_LARGE = "command-too-large", TooLarge {
         "the command exceeds 4 MiB" => "split it",
@@ -44,36 +46,35 @@ codes! {
     LEASE_NOT_OWNED = "lease-not-owned", Denied {
         "the lease belongs to another client, and this one may use [certain \
          keys](operating/secure.md#clients-with-few-keys) only"
-            => "grant a lease of its own",
+            => "create one of your own",
     }
     SESSION_QUOTA = "session-quota", Conflict {
-        "this client has as many sessions, leases, keys or bytes as its [quota](operating/quotas.md) \
-         allows; others are not affected"
-            => "close, revoke or delete some, or raise the setting that the message names",
+        "this client has as many sessions as its [quota](operating/quotas.md) allows; others are not \
+         affected"
+            => "close some, wait until some expire, or ask an operator to raise `client-sessions`",
     }
     LEASE_QUOTA = "lease-quota", Conflict {
-        "this client has as many sessions, leases, keys or bytes as its [quota](operating/quotas.md) \
-         allows; others are not affected"
-            => "close, revoke or delete some, or raise the setting that the message names",
+        "this client has as many leases as its [quota](operating/quotas.md) allows; others are not \
+         affected"
+            => "revoke some, or ask an operator to raise `client-leases`",
     }
     KEY_QUOTA = "key-quota", Conflict {
-        "this client has as many sessions, leases, keys or bytes as its [quota](operating/quotas.md) \
-         allows; others are not affected"
-            => "close, revoke or delete some, or raise the setting that the message names",
+        "this client has as many keys as its [quota](operating/quotas.md) allows; others are not affected"
+            => "delete keys, or ask an operator to raise `client-keys`",
     }
     BYTE_QUOTA = "byte-quota", Conflict {
-        "this client has as many sessions, leases, keys or bytes as its [quota](operating/quotas.md) \
-         allows; others are not affected"
-            => "close, revoke or delete some, or raise the setting that the message names",
+        "this client has as many bytes as its [quota](operating/quotas.md) allows; others are not \
+         affected"
+            => "delete keys, or ask an operator to raise `client-bytes`",
     }
     REQUEST_QUOTA = "request-quota", Throttled, Refused {
         "this client sends more requests than its [quota](operating/quotas.md) allows. The node has \
          delayed this request for that reason, and the request has timed out meanwhile"
-            => "send fewer requests at a time, or raise `client-requests-per-second`",
+            => "send fewer, or ask an operator to raise `client-requests-per-second`",
     }
     WATCH_QUOTA = "watch-quota", Throttled {
         "this client has as many watches on this node as its [quota](operating/quotas.md) allows"
-            => "end some, or raise `client-watches`",
+            => "end some, or ask an operator to raise `client-watches`",
     }
     TOO_MANY_KEYS = "too-many-keys", Conflict {
         "the state of the cluster is as large as [clients may make it](operating/quotas.md); deletes and \
@@ -95,7 +96,7 @@ codes! {
             => "share leases between keys, or revoke some",
     }
     LEASE_FULL = "lease-full", Conflict {
-        "the lease has 10,000 keys" => "attach further keys to another lease",
+        "the lease has 10,000 keys" => "grant another one",
     }
     TTL_OUT_OF_RANGE = "ttl-out-of-range", Invalid {
         "the lifetime is not 1 s to 30 days for a lease, or 5 s to 7 days for a session"
@@ -107,11 +108,11 @@ codes! {
          its limit of open files"
             => "ask another node, end a watch, or raise the limit of open files",
         "this node already serves 64 watches of its status over HTTP"
-            => "ask another node, or end such a watch",
+            => "ask another node, end a watch, or raise the limit of open files",
     }
     TOO_MANY_SESSIONS = "too-many-sessions", Conflict {
         "10,000 sessions are open. A client gets this error from 9,000 sessions on"
-            => "close some, or wait until some expire",
+            => "close some, or wait until some end",
     }
     SESSION_NUMBER_REUSED = "session-number-reused", Conflict {
         "the sequence number was used for another command of this session" => "use each number once",
@@ -127,7 +128,7 @@ codes! {
     }
     FEATURE_NOT_SUPPORTED = "feature-not-supported", Conflict {
         "a member does not support the level to be finalised, according to the leader's check"
-            => "upgrade that member",
+            => "upgrade every member",
     }
     MEMBER_UNREACHABLE = "member-unreachable", Unavailable {
         "a member did not answer which feature levels it supports" => "start it, or remove it",
@@ -153,15 +154,16 @@ codes! {
         "the key exceeds 4 KiB" => "shorten it",
     }
     VALUE_TOO_LARGE = "value-too-large", TooLarge {
-        "the value exceeds 1 MiB" => "split it",
+        "the value exceeds 1 MiB" => "split it or store a reference",
     }
     EMPTY_KEY = "empty-key", Invalid {
-        "the key is empty" => "name a key",
+        "the key is empty" => "give it a name",
     }
     COMMAND_NOT_ENCODABLE = "command-not-encodable", Invalid {
         "postcard can encode this command type, but cannot decode it again. The cause is a serde \
          attribute such as `tag`, `untagged`, `flatten` or `skip_serializing_if`"
-            => "derive `Serialize` and `Deserialize` without these attributes",
+            => "derive `Serialize` and `Deserialize` without attributes such as `tag`, `untagged`, \
+                `flatten` and `skip_serializing_if`",
     }
     UNKNOWN_NAMESPACE = "unknown-namespace", Invalid {
         "this release does not know the command" => "run one release on all nodes",
@@ -174,12 +176,11 @@ codes! {
             => "correct the query, or read on a node",
     }
     NO_QUERIES = "no-queries", Invalid {
-        "the state machine does not answer this query, or no queries of clients at all"
-            => "correct the query, or read on a node",
+        "the state machine does not answer this query, or no queries of clients at all" => "read on a node",
     }
     KEY_NOT_FOUND = "key-not-found", NotFound {
-        "`kv get`, or a conditional change, of a key that does not exist" => "check with `kv list`",
-        "the path, health check or key does not exist" => "check the name",
+        "the key does not exist, in a read or a conditional change"
+            => "check its name with `rivven-node kv list`",
     }
     KEY_CHANGED = "key-changed", Conflict {
         "the key exists, or is not at the expected revision" => "read it, then repeat",
@@ -195,27 +196,25 @@ codes! {
             => "try again later, or wait longer",
     }
     LOCK_LOST = "lock-lost", Conflict {
-        "another contender may now hold the lock, or lead the election. Either no renewal was confirmed \
-         within the time to live, or the key of the lock was deleted"
-            => "stop the protected work, then acquire the lock again",
-        "in the job of a singleton: another node may now run the job" => "return from the job",
+        "another contender may now hold the lock, lead the election, or run the job of the singleton. \
+         Either no renewal was confirmed within the time to live, or the key of the lock was deleted"
+            => "stop the protected work, then acquire the lock again. In a singleton, return from the job",
     }
     WATCH_LOST = "watch-lost", Unavailable {
         "the node that serves the watch has no quorum, or applies no log entries"
             => "call the watch again to resume it, or continue on another node. `kv watch` does so by \
                 itself",
-        "a client has found no node with a quorum in time" => "call the watch again to resume it",
+        "a client has found no node with a quorum in time"
+            => "call the watch again to resume it, or continue on another node. `kv watch` does so by \
+                itself",
     }
     NO_NODE_ANSWERED = "no-node-answered", Unavailable, Undelivered {
         "none of the client's addresses answered"
             => "check the addresses, the certificate, and whether the nodes run",
     }
     ROLE_NOT_ALLOWED = "role-not-allowed", Denied, Refused {
-        "the role in the caller's certificate does not permit this" => "use a certificate with another role",
-        "the role in the caller's certificate does not permit this method"
-            => "use a certificate with another role",
-        "the role of the token or certificate does not include the request"
-            => "use one with the [role](operating/secure.md#roles) that the message names",
+        "the role of the caller's certificate or token does not permit the request"
+            => "use one with the [role](operating/secure.md#roles) that the request needs",
     }
     BEHIND = "behind", Unavailable {
         "this node did not apply the log far enough in time" => "repeat, or ask another node",

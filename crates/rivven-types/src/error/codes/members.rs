@@ -48,7 +48,7 @@ codes! {
         "the group has 128 members" => "remove one first",
     }
     MEMBER_TEXT_TOO_LONG = "member-text-too-long", Conflict {
-        "a zone or a reason exceeds 256 bytes, or a reason is empty" => "correct it",
+        "a zone or a reason exceeds 256 bytes, or a reason is empty" => "shorten it, or give a reason",
     }
     INSTANCE_DIFFERS = "instance-differs", Conflict {
         "a member has started with a new data directory, and so has lost its vote and its log. Counting \

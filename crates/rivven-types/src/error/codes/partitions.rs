@@ -80,8 +80,8 @@ codes! {
         "the node still leads partitions" => "drain it first",
     }
     INVALID_WEIGHT = "invalid-weight", Invalid {
-        "the node's weight is not 0 to 10,000 percent" => "choose a value in this range",
-        "the number is outside the documented range" => "choose another",
+        "the node's weight is not 0 to 10,000 percent" => "choose a value in the valid range",
+        "the number is outside the documented range" => "choose a value in the valid range",
     }
     INVALID_ENDPOINTS = "invalid-endpoints", Invalid {
         "the node has more than 16 application endpoints, or one with an invalid name"
@@ -159,7 +159,7 @@ codes! {
         "`zones` is `hard`, and there are fewer zones than replicas"
             => "add zones, or request fewer replicas",
         "the ring has fewer zones than replicas requested in distinct zones"
-            => "put nodes into other zones, or request fewer replicas",
+            => "add zones, or request fewer replicas",
     }
     INVALID_BATCH_SIZE = "invalid-batch-size", Invalid {
         "the controller's change does not fit the current map" => "nothing; the controller decides again",

@@ -13,7 +13,10 @@ codes! {
         "the log belongs to another node, cluster or data directory" => "restore this node's own log",
     }
     LOG_MISSING = "log-missing", Failed {
-        "this data directory had a log, which is gone" => "as `log-damaged`",
+        "this data directory had a log, which is gone"
+            => "if the cluster has other voters, start the node: it gets its log from the leader again. \
+                [A damaged log](operating/data-directory.md#a-damaged-log) describes this and the other \
+                cases",
     }
     LOG_NEWER_FORMAT = "log-newer-format", Failed {
         "a later release wrote the log" => "run that release",
@@ -88,15 +91,15 @@ codes! {
         "the consensus core rejects the data on disk" => "keep the directory for diagnosis, rebuild the node",
     }
     TRUNCATED = "truncated", Failed {
-        "a record of the log cannot be decoded. These codes appear as the reason within `log-damaged`"
+        "a record of the log cannot be decoded. The code appears as the reason within `log-damaged`"
             => "see `log-damaged`",
     }
     TRAILING_BYTES = "trailing-bytes", Failed {
-        "a record of the log cannot be decoded. These codes appear as the reason within `log-damaged`"
+        "a record of the log cannot be decoded. The code appears as the reason within `log-damaged`"
             => "see `log-damaged`",
     }
     INVALID_VALUE = "invalid-value", Failed {
-        "a record of the log cannot be decoded. These codes appear as the reason within `log-damaged`"
+        "a record of the log cannot be decoded. The code appears as the reason within `log-damaged`"
             => "see `log-damaged`",
     }
     UNKNOWN_KIND = "unknown-kind", Failed {

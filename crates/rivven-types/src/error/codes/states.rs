@@ -73,7 +73,7 @@ codes! {
             => "follow the message",
     }
     COMMAND_SKIPPED = "command-skipped", Conflict {
-        "an operator has skipped the command; not done" => "send it again, if it is still wanted",
+        "an operator has skipped the command; not done" => "send the command again if it is still wanted",
     }
     ANSWER_LOST = "answer-lost", Unknown {
         "the command was applied, but its answer is too old, too large or cannot be encoded"
@@ -96,7 +96,7 @@ codes! {
     STATE_IN_USE = "state-in-use", Conflict {
         "the state cannot be deleted, because a node still runs it. A node that does not answer counts as \
          running it"
-            => "run a program without the state on all nodes",
+            => "first run a program without it on every node",
     }
     STATE_AT_RISK = "state-at-risk", Conflict {
         "the node to remove runs a state that another member lacks"
