@@ -14,14 +14,11 @@ use rivven_tests::promises::swim_snippet;
 const SNIPPET_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Moves this thread into a new network namespace. Returns whether that has worked.
-#[cfg(target_os = "linux")]
 fn enter_own_network() -> bool {
-    nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).is_ok()
-}
-
-#[cfg(not(target_os = "linux"))]
-const fn enter_own_network() -> bool {
-    false
+    cfg_select! {
+        target_os = "linux" => { nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).is_ok() }
+        _ => { false }
+    }
 }
 
 #[test]

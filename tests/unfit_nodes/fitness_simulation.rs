@@ -201,11 +201,11 @@ impl FitnessSimulation {
             .map(Host::id)
     }
 
-    pub(crate) fn problems(&self, node: NodeId) -> Vec<&'static str> {
+    pub(crate) fn problems(&self, node: NodeId) -> Vec<String> {
         self.node(node)
             .status()
             .problems
-            .iter()
+            .into_iter()
             .map(|problem| problem.code)
             .collect()
     }

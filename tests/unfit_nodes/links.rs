@@ -111,7 +111,9 @@ fn a_node_that_falls_behind_on_a_thin_link_gives_way_and_says_why() {
         sim.within(3_000, "it gives way", || sim.has_given_way(controller, behind))
             .await;
         sim.within(2_000, "it says why", || {
-            sim.problems(behind).contains(&"lease-not-renewed")
+            sim.problems(behind)
+                .iter()
+                .any(|code| code == "lease-not-renewed")
         })
         .await;
         sim.world.network().link(controller, behind, link(2));
@@ -278,7 +280,7 @@ fn a_voter_is_too_far_by_the_shortest_timeouts_that_can_win_an_election() {
             sim.world.network().link(other, 3, link(far_ms));
         }
         sleep(ms(5_000)).await;
-        let is_judged_right = || sim.problems(3).contains(&"link-too-slow") == is_far;
+        let is_judged_right = || sim.problems(3).iter().any(|code| code == "link-too-slow") == is_far;
         sim.throughout(5_000, "the verdict", is_judged_right).await;
         if is_far {
             assert_eq!(sim.node(2).health().await.tolerance.failures, Some(0));

@@ -293,6 +293,7 @@ fn a_method_has_one_set_and_a_set_without_servers_or_with_a_hung_gain_is_reporte
         hung.unwrap().serve(Ask, |_, _| async { Ok((0, 0)) }).unwrap();
         let other = nodes[1].shards("other", 2, |_| async { Ok(()) }).unwrap();
         let error = other.serve(Ask, |_, _| async { Ok((0, 0)) }).unwrap_err();
+        assert_eq!(error.code(), "service-invalid");
         assert!(error.to_string().contains("in the set hung"), "{error}");
         sleep(20 * SECOND).await;
         let findings = format!("{:?}", nodes[0].health().await.findings);
@@ -307,6 +308,7 @@ fn a_method_has_one_set_and_a_set_without_servers_or_with_a_hung_gain_is_reporte
             .call_owner::<Ask>("hung", &("key".into(), 0), ctx)
             .await
             .unwrap_err();
+        assert_eq!(error.code(), "leaderless", "{error}");
         assert!(error.to_string().contains("no node serves a set"), "{error}");
     });
 }

@@ -102,6 +102,9 @@ pub use {
     rivven_swim as swim, rivven_transport as transport,
 };
 
+/// Keys of the settings of a cluster and its topics, with their defaults and valid values.
+pub const SETTING_KEYS: &[topics::SettingKey] = topics::SettingKey::ALL;
+
 /// Ranges, transactions, leases, sessions and watches of [`Kv`].
 pub mod keys {
     pub use rivven_cluster_client::{KvCommitted, KvListing, KvWritten, Swap};

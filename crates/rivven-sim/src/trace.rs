@@ -128,7 +128,7 @@ impl Trace {
 
     /// The last events, at most `count` and at most 200.
     #[must_use]
-    pub fn last_events(&self, count: usize) -> Vec<String> {
+    pub(crate) fn last_events(&self, count: usize) -> Vec<String> {
         let record = self.record();
         let skipped = record.last.len().saturating_sub(count);
         record.last.iter().skip(skipped).cloned().collect()

@@ -56,7 +56,7 @@ pub struct LeaseKeeper {
 
 impl LeaseKeeper {
     /// Sets the longest round trip from the controller to a node, for the next decisions.
-    pub const fn set_round_trip(&mut self, round_trip: Duration) {
+    pub(crate) const fn set_round_trip(&mut self, round_trip: Duration) {
         self.round_trip = round_trip;
     }
 

@@ -86,6 +86,7 @@ pub struct AssignmentWatch {
 
 /// New assignments and their changes. From [`AssignmentWatch::next`].
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct AssignmentUpdate {
     /// New assignments.
     pub map: PartitionMap,

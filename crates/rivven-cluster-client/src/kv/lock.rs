@@ -47,7 +47,7 @@ use crate::WriteError;
 pub struct Lock(Queue);
 
 impl Kv {
-    /// The lock `name`: 1 to [`MAX_LOCK_NAME_BYTES`](crate::MAX_LOCK_NAME_BYTES) ASCII letters, digits and characters
+    /// The lock `name`: 1 to 200 ASCII letters, digits and characters
     /// of `.-_:/`. Other names fail when the lock is acquired.
     #[must_use]
     pub fn lock(&self, name: impl Into<String>) -> Lock {

@@ -14,7 +14,7 @@ fn failing(node: &Cluster) -> Vec<&'static str> {
     failed.map(|check| check.name).collect()
 }
 
-fn codes(node: &Cluster) -> Vec<&'static str> {
+fn codes(node: &Cluster) -> Vec<String> {
     let problems = node.status().problems.into_iter();
     problems.map(|problem| problem.code).collect()
 }

@@ -182,8 +182,11 @@ impl Ledger {
                 ));
             }
         }
-        let mut pairs = self.lock_tokens.windows(2).chain(self.claim_tokens.windows(2));
-        let pair = pairs.find(|pair| pair.first() >= pair.last())?;
+        let mut pairs = self
+            .lock_tokens
+            .array_windows()
+            .chain(self.claim_tokens.array_windows());
+        let pair = pairs.find(|[earlier, later]| earlier >= later)?;
         Some(format!("fencing tokens do not rise: {pair:?}"))
     }
 

@@ -143,8 +143,7 @@ impl Mistake {
     /// no other mistake is.
     #[must_use]
     pub fn named(text: &str) -> Vec<Self> {
-        let is_named =
-            |mistake: &Self| mistake.to_string().contains(text) || mistake.short_name().contains(text);
+        let is_named = |mistake: &Self| mistake.to_string().contains(text);
         let mut named = Self::with_undetectable().concat();
         named.retain(is_named);
         if named.is_empty() {
@@ -228,24 +227,6 @@ impl Mistake {
     fn has_no_witness(self) -> bool {
         matches!(self.0, Kind::Files(wrong)
             if wrong.content == Content::Older && wrong.nodes == Nodes::All && wrong.volumes.contains(&Volume::Data))
-    }
-
-    /// Name that `cargo xtask sim` had for it up to 0.1.3, and still accepts.
-    fn short_name(self) -> String {
-        match self.0 {
-            Kind::Files(wrong) => {
-                let live = if wrong.is_running { "-live" } else { "" };
-                let content = match wrong.content {
-                    Content::OtherNode => "swapped",
-                    Content::OtherFounding => "foreign",
-                    Content::PartlyDeleted => "partial",
-                    other => other.name(),
-                };
-                format!("{}{live}-{content}-{}", wrong.volume_name(), wrong.nodes.name())
-            }
-            Kind::Clocks([hours, 0]) => format!("clock-{}", if hours > 0 { "ahead" } else { "behind" }),
-            _ => self.to_string(),
-        }
     }
 }
 
@@ -399,12 +380,12 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_found_by_its_name_and_by_its_short_name() {
+    fn a_mistake_is_found_by_a_part_of_its_name() {
         let running = "data-other-founding-most-running-gone".to_owned();
         assert_eq!(names(&running), std::slice::from_ref(&running));
-        assert!(names("data-live-foreign-most").contains(&running));
+        assert!(names("data-other-founding-most").contains(&running));
         assert_eq!(
-            names("clock-ahead"),
+            names("clock+"),
             ["clock+2h", "clock+13h", "clock+72h", "clock+720h"]
         );
         assert_eq!(names("descriptors-one"), ["exhaust-descriptors-one"]);
