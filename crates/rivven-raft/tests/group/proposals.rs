@@ -3,7 +3,7 @@
 use std::{assert_matches, collections::BTreeMap, sync::atomic::AtomicUsize, time::Duration};
 
 use rivven_raft::{
-    ApplyCtx, Consistency, Fabric, Outcome, RaftNode, StateMachine,
+    ApplyCtx, Consistency, Fabric, Outcome, ProposeError, RaftNode, StateMachine,
     keys::{KvCommand, KvResponse, KvStore},
     membership::TransferError,
 };
@@ -147,7 +147,7 @@ async fn types_that_cannot_be_encoded_stop_no_node() {
     node.wait_for_leader(WAIT).await.unwrap();
     let refused = node.propose(Err(Tagged::Add { by: 1 })).await.unwrap_err();
     assert_eq!(refused.outcome(), Outcome::NotDone);
-    assert!(refused.to_string().contains("command-not-encodable"), "{refused}");
+    assert_matches!(&refused, ProposeError::Refused(refusal) if refusal.code == "command-not-encodable");
     for _ in 0..2 {
         let applied = node.propose(Ok(1)).await.unwrap_err();
         assert_eq!(applied.outcome(), Outcome::Unknown, "{applied}");

@@ -177,7 +177,7 @@ async fn a_session_ends_when_it_is_not_used_and_says_so() {
     assert_eq!(read.await.unwrap().value, 4);
 
     let error = nodes[0].open_session(Duration::from_millis(1)).await.unwrap_err();
-    assert!(error.to_string().contains("ttl-out-of-range"), "{error}");
+    assert_matches!(&error, ProposeError::Refused(refusal) if refusal.code == "ttl-out-of-range");
 }
 
 #[tokio::test(start_paused = true)]
@@ -229,7 +229,7 @@ async fn what_a_member_cannot_understand_is_refused_until_every_member_can() {
     nodes[0].propose(1).await.unwrap();
     for node in &nodes {
         let error = node.propose(5).await.unwrap_err();
-        assert!(error.to_string().contains("feature-not-finalized"), "{error}");
+        assert_matches!(&error, ProposeError::Refused(refusal) if refusal.code == "feature-not-finalized");
     }
     let seen = nodes[1].features().await;
     assert_eq!(
@@ -366,7 +366,7 @@ async fn a_release_is_left_again_until_its_level_is_finalised() {
             node.propose(1).await.unwrap();
         }
         let error = nodes[0].propose(5).await.unwrap_err();
-        assert!(error.to_string().contains("feature-not-finalized"), "{error}");
+        assert_matches!(&error, ProposeError::Refused(refusal) if refusal.code == "feature-not-finalized");
     }
     assert_eq!(nodes[0].finalize_feature("adds", 2).await.unwrap(), 2);
     assert_eq!(nodes[1].propose(5).await.unwrap(), 14);

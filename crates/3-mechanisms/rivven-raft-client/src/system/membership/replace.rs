@@ -80,8 +80,11 @@ mod tests {
         }
     }
 
-    fn why(view: &View, policy: &Policy, node: NodeId) -> String {
-        view.may_replace(policy, node).unwrap_err().to_string()
+    fn why(view: &View, policy: &Policy, node: NodeId) -> MemberRefusal {
+        match view.may_replace(policy, node) {
+            Err(NotReplaceable::Refused(refusal)) => refusal,
+            other => panic!("{other:?}"),
+        }
     }
 
     #[test]
@@ -141,7 +144,7 @@ mod tests {
             ..auto()
         };
         let view = group(&[1, 2, 3], &[]).with(3, Life::Dead);
-        assert!(why(&view, &unbound, 3).contains("has no data directory"));
+        assert_eq!(why(&view, &unbound, 3), MemberRefusal::NotBound { node: 3 });
         let leaves = MemberCommand::Leave {
             node: 3,
             instance: None,
@@ -149,6 +152,9 @@ mod tests {
         };
         // A leaving member can be replaced as well; it does not come back.
         assert_eq!(view.told(leaves).may_replace(&auto(), 3), Ok(()));
-        assert!(why(&group(&[1, 2, 3], &[]), &auto(), 9).contains("not a member"));
+        assert_eq!(
+            why(&group(&[1, 2, 3], &[]), &auto(), 9),
+            MemberRefusal::UnknownMember { node: 9 }
+        );
     }
 }
