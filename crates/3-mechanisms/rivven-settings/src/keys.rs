@@ -31,7 +31,10 @@ pub struct Key {
 }
 
 impl Key {
-    /// Returns the settings that exist at `level` of the feature `rivven`. Pass [`u32::MAX`] to get all settings.
+    /// The keys of all levels.
+    pub const ALL: &'static [Self] = TABLE;
+
+    /// Returns the settings that exist at `level` of the feature `rivven`.
     pub fn up_to(level: u32) -> impl Iterator<Item = &'static Self> {
         TABLE.iter().filter(move |key| key.level <= level)
     }

@@ -116,9 +116,7 @@ const FINALIZE: &str = "upgrade all nodes, and finalise the level that `rivven-n
 
 /// Scope of `key`, if any feature level has it.
 fn scope_of(key: &str) -> Option<Scope> {
-    Key::up_to(u32::MAX)
-        .find(|row| row.name == key)
-        .map(|row| row.scope)
+    Key::ALL.iter().find(|row| row.name == key).map(|row| row.scope)
 }
 
 explain! {
@@ -254,7 +252,9 @@ fn check(scope: Scope, key: &str, value: &str, known: Known) -> Result<(), Setti
     if (key, value) == (MIN_IN_SYNC, MAJORITY) && known.finalized >= MAJORITY_LEVEL {
         return Ok(());
     }
-    let row = Key::up_to(u32::MAX).find(|row| row.name == key && row.scope >= scope && known.has(row));
+    let row = Key::ALL
+        .iter()
+        .find(|row| row.name == key && row.scope >= scope && known.has(row));
     let row = row.ok_or_else(|| SettingError::UnknownKey {
         key: key.chars().take(MAX_SETTING_KEY_LEN).collect(),
     })?;
@@ -299,7 +299,7 @@ impl<'a> Effective<'a> {
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&'a str> {
         let own = self.topic.and_then(|topic| topic.get(key));
-        let default = || match Key::up_to(u32::MAX).find(|row| row.name == key)?.default {
+        let default = || match Key::ALL.iter().find(|row| row.name == key)?.default {
             MAJORITY if self.replicas.is_none() => Some("1"),
             default => Some(default),
         };

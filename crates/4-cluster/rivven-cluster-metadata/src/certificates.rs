@@ -110,7 +110,7 @@ impl CertificateCommand {
 
     /// Level of the feature `rivven` from which on revocations learn keys from certificates that are presented later,
     /// and a repeated revocation renews the earlier one.
-    pub const LEARNING_LEVEL: u32 = 5;
+    pub(crate) const LEARNING_LEVEL: u32 = 5;
 
     /// Time in [`Self::Record`] that marks certificates which were presented before the certificates of their
     /// holder were revoked.
@@ -142,10 +142,6 @@ impl CertificateRegistry {
                 (latest.key == revoked.key).then_some(&revoked.holder)?
             }
         })
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.known.is_empty() && self.revocations.is_empty()
     }
 
     /// Applies `command`, the entry at `log_index`, with the finalised level of the feature `rivven`. Returns the

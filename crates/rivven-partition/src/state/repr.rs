@@ -25,12 +25,11 @@ use crate::{
 /// Format version of a state without [`Level2`].
 const FIRST_FORMAT: u16 = 0;
 
-/// Format version of a state that ends with a [`Tail`]. Written once level 2 of the feature `rivven` is finalised, so
-/// that every member can read it.
+/// Format version of a state that ends with a [`Tail`].
 const LEVEL_2_FORMAT: u16 = 1;
 
-/// Format version of a state that ends with an optional [`Tail`] and [`Conditions`]. Written while there are
-/// conditions, which need level 6.
+/// Format version of a state that ends with an optional [`Tail`] and [`Conditions`]. Written unless the
+/// state requires majorities.
 const LEVEL_6_FORMAT: u16 = 2;
 
 /// Format version of a state that [requires majorities](PartitionMap::requires_majorities). It has the parts of
@@ -72,15 +71,14 @@ struct Conditions {
 }
 
 impl Conditions {
-    fn of(map: &PartitionMap) -> Option<Self> {
+    fn of(map: &PartitionMap) -> Self {
         let marked = map.topics.cells().filter(|(_, cell)| !cell.marks().is_empty());
         let marks = marked.map(|(key, cell)| (key.topic(), key.partition(), cell.marks().to_vec()));
-        let all = Self {
+        Self {
             failed_leads: map.nodes.failed_leads().collect(),
             crashes: map.nodes.crashes().collect(),
             marks: marks.collect(),
-        };
-        (all.failed_leads.len() + all.crashes.len() + all.marks.len() > 0).then_some(all)
+        }
     }
 
     fn restore(self, nodes: &mut Nodes, topics: &mut Topics) -> Result<(), PartitionError> {
@@ -107,13 +105,11 @@ impl Conditions {
 impl Serialize for PartitionState {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let map = &self.map;
-        let conditions = Conditions::of(map).or_else(|| map.requires_majorities.then(Conditions::default));
         let repr = Repr {
-            format: match (&map.level2, &conditions) {
-                (None, None) => FIRST_FORMAT,
-                (Some(_), None) => LEVEL_2_FORMAT,
-                (_, Some(_)) if map.requires_majorities => LEVEL_10_FORMAT,
-                (_, Some(_)) => LEVEL_6_FORMAT,
+            format: if map.requires_majorities {
+                LEVEL_10_FORMAT
+            } else {
+                LEVEL_6_FORMAT
             },
             generation: map.generation,
             placed: map.placed,
@@ -134,11 +130,7 @@ impl Serialize for PartitionState {
                 eligible: eligible.collect(),
             }
         });
-        match (tail, conditions) {
-            (None, None) => repr.serialize(serializer),
-            (Some(tail), None) => (repr, tail).serialize(serializer),
-            (tail, Some(conditions)) => (repr, (tail, conditions)).serialize(serializer),
-        }
+        (repr, (tail, Conditions::of(map))).serialize(serializer)
     }
 }
 

@@ -360,7 +360,7 @@ fn a_state_comes_back_from_its_bytes() {
     assert_eq!(postcard::from_bytes::<PartitionState>(&bytes).unwrap(), state);
 
     let mut unknown = bytes.clone();
-    unknown[0] = 1;
+    unknown[0] = 4;
     assert!(postcard::from_bytes::<PartitionState>(&unknown).is_err());
 }
 

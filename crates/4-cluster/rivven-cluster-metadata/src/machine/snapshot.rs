@@ -20,13 +20,11 @@ use crate::{
     states::StateList,
 };
 
-/// Version of a snapshot without certificates.
-const SNAPSHOT_VERSION: u8 = 0;
-
-/// Version of a snapshot that ends with the certificates.
+/// Version of a snapshot that ends with the certificates. One of version 0 ends before them.
 const SNAPSHOT_WITH_CERTIFICATES: u8 = 1;
 
-/// Version of a snapshot that ends with the certificates and a list of further modules by namespace.
+/// Version of a snapshot that ends with the certificates and a list of further modules by namespace. Each new
+/// snapshot has this version.
 const SNAPSHOT_WITH_MODULES: u8 = 2;
 
 /// All modules of the state.
@@ -40,32 +38,21 @@ pub(super) type Snapshot = (
     Arc<StateList>,
 );
 
-/// Writes the version, the map in its own format, then partitions, tokens and, if there are any, certificates and
-/// further modules, each with a length prefix.
+/// Writes the version, the map in its own format, then partitions, tokens, certificates and the further modules that
+/// are in use, each with a length prefix.
 pub(super) fn encode(
     (kv, partitions, tokens, certificates, api_tokens, memory, states): &Snapshot,
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let modules =
         u8::from(!api_tokens.is_empty()) + u8::from(!memory.is_empty()) + u8::from(!states.is_unused());
-    let version = if modules > 0 {
-        SNAPSHOT_WITH_MODULES
-    } else if !certificates.is_empty() {
-        SNAPSHOT_WITH_CERTIFICATES
-    } else {
-        SNAPSHOT_VERSION
-    };
-    out.write_all(&[version])?;
+    out.write_all(&[SNAPSHOT_WITH_MODULES])?;
     KvStore::encode_snapshot(kv, out)?;
     write_part(partitions, out)?;
     write_part(&**tokens, out)?;
-    if version >= SNAPSHOT_WITH_CERTIFICATES {
-        write_part(&**certificates, out)?;
-    }
-    if version >= SNAPSHOT_WITH_MODULES {
-        // Number of modules, then each with its namespace.
-        out.write_all(&[modules])?;
-    }
+    write_part(&**certificates, out)?;
+    // Number of modules, then each with its namespace.
+    out.write_all(&[modules])?;
     if !api_tokens.is_empty() {
         out.write_all(&API_TOKENS.to_le_bytes())?;
         write_part(&**api_tokens, out)?;

@@ -173,6 +173,13 @@ fn a_snapshot_restores_both_modules_and_publishes_them() {
     for len in 0..bytes.len() {
         assert!(decoded(&bytes[..len]).is_err(), "cut at {len}");
     }
+    // Version 1 lacks the number of further modules, and version 0 also the two empty lists of certificates.
+    assert_eq!(bytes[0], 2);
+    for (version, lacked) in [(1, 1), (0, 1 + 8 + 2)] {
+        let mut earlier = bytes[..bytes.len() - lacked].to_vec();
+        earlier[0] = version;
+        assert_eq!(decoded(&earlier).unwrap().1, original.partitions);
+    }
     bytes[0] = 3;
     let error = decoded(&bytes).unwrap_err();
     assert!(error.to_string().contains("unknown version"), "{error}");

@@ -66,7 +66,11 @@ fn before_level_2_commands_have_the_effects_of_earlier_releases() {
     assert_eq!(eligible(&state), []);
     assert_eq!(state.map().leader_lease_ms(), LEADER_LEASE_MS);
     assert_eq!(state.map().longest_leader_lease_ms(), LEADER_LEASE_MS);
-    assert_eq!(postcard::to_vec(&state).unwrap()[0], 0, "format version");
+    // Version 0 lacks the absent lease and the three empty lists of conditions.
+    let bytes = postcard::to_vec(&state).unwrap();
+    let mut first = bytes.strip_suffix(&[0; 4]).unwrap().to_vec();
+    first[0] = 0;
+    assert_eq!(postcard::from_bytes::<PartitionState>(&first).unwrap(), state);
 }
 
 #[test]
@@ -116,11 +120,21 @@ fn a_snapshot_contains_the_lease_and_eligible_replicas() {
         changed: restored.map().leader_lease().unwrap().changed,
     };
     assert_eq!(restored.map().leader_lease(), Some(lease));
-    assert_eq!(bytes[0], 1, "format version");
+    assert_eq!(bytes[0], 2, "format version");
     // One node that keeps the minimum: its id, then its start. One partition: topic 0, number 0, replicas 2 and 3.
+    // No conditions.
     let kept = postcard::to_vec(&start(&state, 1)).unwrap();
-    let end = [&[1, 1], &kept[..], &[1, 0, 0, 0b110]].concat();
+    let end = [&[1, 1], &kept[..], &[1, 0, 0, 0b110], &[0; 3]].concat();
     assert!(bytes.ends_with(&end), "{bytes:?}");
+    // Version 1 lacks the conditions, and the byte that announces the lease.
+    let mut earlier = bytes[..bytes.len() - 3].to_vec();
+    let tail_len = postcard::to_vec(state.map.level2.as_ref().unwrap())
+        .unwrap()
+        .len()
+        + 4;
+    assert_eq!(earlier.remove(earlier.len() - tail_len - 1), 1);
+    earlier[0] = 1;
+    assert_eq!(postcard::from_bytes::<PartitionState>(&earlier).unwrap(), state);
     for len in 0..bytes.len() {
         assert!(
             postcard::from_bytes::<PartitionState>(&bytes[..len]).is_err(),
