@@ -3,6 +3,7 @@
 //! Callers hand over entries and never wait. A thread of its own decides which of them are written (`Refusals`), and
 //! writes them to a file or the log stream. `docs/operating/audit.md` describes the entries.
 
+pub mod actions;
 mod commands;
 mod entry;
 mod file;
@@ -124,7 +125,7 @@ impl AuditLog {
 
     /// Records a connection or request that the transport refused.
     fn refused(&self, refused: Refused<'_>) {
-        let action = refused.method.map_or("connect", |_| "request");
+        let action = refused.method.map_or(actions::CONNECT, |_| actions::REQUEST);
         let outcome = AuditOutcome::Denied(refused.code.to_owned());
         let mut entry = AuditEntry::new(action, refused.method.unwrap_or_default(), outcome);
         entry.who = refused.who.map(str::to_owned);
@@ -133,8 +134,7 @@ impl AuditLog {
     }
 
     /// Whether every change of a key is recorded.
-    #[must_use]
-    pub fn records_keys(&self) -> bool {
+    fn records_keys(&self) -> bool {
         self.0.config.keys && !matches!(self.0.config.output, AuditOutput::Off)
     }
 

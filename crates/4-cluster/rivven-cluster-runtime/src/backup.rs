@@ -1,5 +1,6 @@
 //! Backups of a running cluster: their files, their schedule, and the watch over their age.
 
+mod last_written;
 mod names;
 pub(crate) mod request;
 pub(crate) mod schedule;

@@ -20,7 +20,7 @@ pub mod quotas;
 pub mod raft_handle;
 pub mod status;
 
-pub use audit::{AuditEntry, AuditLog, AuditOutcome};
+pub use audit::{AuditEntry, AuditLog, AuditOutcome, actions::AUDIT_ACTIONS};
 pub use backup::{
     request::{BackupError, BackupOptions},
     series::BackupSeries,

@@ -8,7 +8,7 @@ use rivven_raft::{
 use rivven_transport::identity::Rights;
 use rivven_types::internal::encoding;
 
-use super::{AuditEntry, AuditLog, AuditOutcome};
+use super::{AuditEntry, AuditLog, AuditOutcome, actions};
 
 impl CommandObserver for AuditLog {
     fn observes_applied(&self) -> bool {
@@ -26,13 +26,13 @@ impl CommandObserver for AuditLog {
                 };
                 return self.observe_command(rights, command, response, &outcome);
             }
-            ObservedCommand::Query(query) => single("key.read", keys_read(query)),
-            ObservedCommand::OpenSession => single("session.open", String::new()),
-            ObservedCommand::CloseSession(session) => single("session.close", session.0.to_string()),
+            ObservedCommand::Query(query) => single(actions::KEY_READ, keys_read(query)),
+            ObservedCommand::OpenSession => single(actions::SESSION_OPEN, String::new()),
+            ObservedCommand::CloseSession(session) => single(actions::SESSION_CLOSE, session.0.to_string()),
             ObservedCommand::Finalize(feature, level) => {
-                single("feature.finalize", format!("{feature} {level}"))
+                single(actions::FEATURE_FINALIZE, format!("{feature} {level}"))
             }
-            _ => single("request", String::new()),
+            _ => single(actions::REQUEST, String::new()),
         };
         self.record_all(rights, actions, &outcome);
     }
@@ -62,21 +62,27 @@ impl AuditLog {
                 _ => outcome.clone(),
             };
             match op {
-                Op::Kv(command) => self.record_all(rights, actions(command, result.as_ref()), &outcome),
+                Op::Kv(command) => self.record_all(rights, changes(command, result.as_ref()), &outcome),
                 // Clients are refused all other commands.
                 Op::Partitions(_) | Op::Replicas(_) => {
-                    self.record_all(rights, vec![("topic.change", String::new())], &outcome)
+                    self.record_all(rights, vec![(actions::TOPIC_CHANGE, String::new())], &outcome)
                 }
                 Op::Memory(_) | Op::States(_) => {
-                    self.record_all(rights, vec![("request", String::new())], &outcome)
+                    self.record_all(rights, vec![(actions::REQUEST, String::new())], &outcome)
                 }
-                Op::Tokens(_) => {
-                    self.record_all(rights, vec![("join-token.change", String::new())], &outcome)
+                Op::Tokens(_) => self.record_all(
+                    rights,
+                    vec![(actions::JOIN_TOKEN_CHANGE, String::new())],
+                    &outcome,
+                ),
+                Op::ApiTokens(_) => {
+                    self.record_all(rights, vec![(actions::TOKEN_CHANGE, String::new())], &outcome)
                 }
-                Op::ApiTokens(_) => self.record_all(rights, vec![("token.change", String::new())], &outcome),
-                Op::Certificates(_) => {
-                    self.record_all(rights, vec![("certificate.change", String::new())], &outcome)
-                }
+                Op::Certificates(_) => self.record_all(
+                    rights,
+                    vec![(actions::CERTIFICATE_CHANGE, String::new())],
+                    &outcome,
+                ),
             }
         }
     }
@@ -89,28 +95,28 @@ impl AuditLog {
 }
 
 /// Changes of a command, each with the key or lease that it is about. A transaction changes several keys.
-fn actions(command: KvCommand, result: Option<&KvResponse>) -> Vec<(&'static str, String)> {
+fn changes(command: KvCommand, result: Option<&KvResponse>) -> Vec<(&'static str, String)> {
     let one = match command {
         KvCommand::Put { key, .. }
         | KvCommand::Cas {
             key, value: Some(_), ..
-        } => ("key.put", key),
-        KvCommand::Delete { key } | KvCommand::Cas { key, value: None, .. } => ("key.delete", key),
-        KvCommand::DeleteRange { range } => ("key.delete-range", range_text(&range)),
+        } => (actions::KEY_PUT, key),
+        KvCommand::Delete { key } | KvCommand::Cas { key, value: None, .. } => (actions::KEY_DELETE, key),
+        KvCommand::DeleteRange { range } => (actions::KEY_DELETE_RANGE, range_text(&range)),
         KvCommand::GrantLease { .. } => match result {
-            Some(KvResponse::Leased { lease, .. }) => ("lease.grant", lease.to_string()),
-            _ => ("lease.grant", String::new()),
+            Some(KvResponse::Leased { lease, .. }) => (actions::LEASE_GRANT, lease.to_string()),
+            _ => (actions::LEASE_GRANT, String::new()),
         },
-        KvCommand::RevokeLease { lease } => ("lease.revoke", lease.to_string()),
+        KvCommand::RevokeLease { lease } => (actions::LEASE_REVOKE, lease.to_string()),
         // Clients renew leases all the time.
         KvCommand::RenewLease { .. } => return Vec::new(),
-        KvCommand::Compact { revision } => ("key.compact", revision.to_string()),
+        KvCommand::Compact { revision } => (actions::KEY_COMPACT, revision.to_string()),
         KvCommand::Txn(txn) => {
             let succeeded = !matches!(result, Some(KvResponse::Txn { succeeded: false, .. }));
             let run = if succeeded { txn.then } else { txn.otherwise };
             return run.into_iter().filter_map(operation).collect();
         }
-        _ => ("key.change", String::new()),
+        _ => (actions::KEY_CHANGE, String::new()),
     };
     vec![one]
 }
@@ -118,11 +124,11 @@ fn actions(command: KvCommand, result: Option<&KvResponse>) -> Vec<(&'static str
 /// Change of one operation in a transaction; `None` for a read.
 fn operation(op: KvOp) -> Option<(&'static str, String)> {
     match op {
-        KvOp::Put { key, .. } => Some(("key.put", key)),
-        KvOp::Delete { key } => Some(("key.delete", key)),
-        KvOp::DeleteRange { range } => Some(("key.delete-range", range_text(&range))),
+        KvOp::Put { key, .. } => Some((actions::KEY_PUT, key)),
+        KvOp::Delete { key } => Some((actions::KEY_DELETE, key)),
+        KvOp::DeleteRange { range } => Some((actions::KEY_DELETE_RANGE, range_text(&range))),
         KvOp::Range { .. } => None,
-        _ => Some(("key.change", String::new())),
+        _ => Some((actions::KEY_CHANGE, String::new())),
     }
 }
 
@@ -161,14 +167,14 @@ mod tests {
             succeeded,
             results: Vec::new(),
         };
-        let made = |result| actions(KvCommand::Txn(txn.clone()), Some(&result));
+        let made = |result| changes(KvCommand::Txn(txn.clone()), Some(&result));
         assert_eq!(made(answered(true)), [("key.put", "a".to_owned())]);
         assert_eq!(made(answered(false)), [("key.delete", "c".to_owned())]);
         let range = KvCommand::DeleteRange {
             range: KeyRange::prefix("a/"),
         };
         assert_eq!(
-            actions(range, None),
+            changes(range, None),
             [("key.delete-range", "a/ to a0".to_owned())]
         );
     }

@@ -149,19 +149,21 @@ fn restrict(file: &fs::File) {
 }
 
 /// Whether `path` still leads to the open file.
-#[cfg(unix)]
 fn is_same(file: &fs::File, path: &Path) -> bool {
-    use std::os::unix::fs::MetadataExt as _;
-    let id = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
-    let open = file.metadata().map(id);
-    let named = fs::metadata(path).map(id);
-    matches!((open, named), (Ok(open), Ok(named)) if open == named)
-}
-
-/// An open file cannot be renamed or removed.
-#[cfg(not(unix))]
-fn is_same(_file: &fs::File, _path: &Path) -> bool {
-    true
+    cfg_select! {
+        unix => {
+            use std::os::unix::fs::MetadataExt as _;
+            let id = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
+            let open = file.metadata().map(id);
+            let named = fs::metadata(path).map(id);
+            matches!((open, named), (Ok(open), Ok(named)) if open == named)
+        }
+        // An open file cannot be renamed or removed.
+        _ => {
+            let _ = (file, path);
+            true
+        }
+    }
 }
 
 #[cfg(test)]

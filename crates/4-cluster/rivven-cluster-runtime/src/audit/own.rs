@@ -9,7 +9,7 @@ use rivven_transport::{identity::CertificateRecord, issuer::Issuance};
 use rivven_types::codes;
 use serde_json::json;
 
-use super::{AuditEntry, AuditLog, AuditOutcome};
+use super::{AuditEntry, AuditLog, AuditOutcome, actions};
 
 /// Sender of the changes that the Raft leader decides on.
 const CLUSTER: &str = "cluster";
@@ -28,8 +28,8 @@ impl AuditLog {
             holder, token, from, ..
         } = issuance;
         let (action, name) = match token {
-            Some(token) => ("certificate.issue", format!("join-token/{token}")),
-            None => ("certificate.renew", holder.to_string()),
+            Some(token) => (actions::CERTIFICATE_ISSUE, format!("join-token/{token}")),
+            None => (actions::CERTIFICATE_RENEW, holder.to_string()),
         };
         let mut entry = AuditEntry::requested(action, holder.to_string(), AuditOutcome::Done);
         entry.from = from.map(|address| address.to_string());
@@ -49,7 +49,7 @@ impl AuditLog {
     #[doc(hidden)]
     pub fn first_seen(&self, certificate: &CertificateRecord) {
         let holder = certificate.holder.to_string();
-        let mut entry = AuditEntry::new("certificate.record", holder, AuditOutcome::Done);
+        let mut entry = AuditEntry::new(actions::CERTIFICATE_RECORD, holder, AuditOutcome::Done);
         entry.parameters = Some(serial(certificate));
         entry.reason = Some("it was presented for the first time".to_owned());
         self.record(entry);
@@ -59,7 +59,7 @@ impl AuditLog {
     #[doc(hidden)]
     pub fn trusts(&self, authorities: &[[u8; 32]]) {
         let node = format!("node/{}", self.0.node);
-        let mut entry = AuditEntry::new("authority.change", node, AuditOutcome::Done);
+        let mut entry = AuditEntry::new(actions::AUTHORITY_CHANGE, node, AuditOutcome::Done);
         let authorities: Vec<_> = authorities.iter().map(|hash| HEXLOWER.encode(hash)).collect();
         entry.parameters = Some(json!({ "authorities": authorities }).to_string());
         entry.reason = Some("its files name other authorities than before".to_owned());
@@ -75,10 +75,15 @@ impl AuditLog {
             }
             OwnChange::Finalize(feature, level) => {
                 let reason = "every member supports the level";
-                self.decided("feature.finalize", format!("{feature} {level}"), reason, outcome);
+                self.decided(
+                    actions::FEATURE_FINALIZE,
+                    format!("{feature} {level}"),
+                    reason,
+                    outcome,
+                );
             }
             OwnChange::Join(request) => {
-                let mut entry = AuditEntry::new("member.join", request.node.to_string(), outcome);
+                let mut entry = AuditEntry::new(actions::MEMBER_JOIN, request.node.to_string(), outcome);
                 entry.who = Some(format!("node/{}", request.node));
                 let address = request.addr.to_string();
                 let role = request.role.as_str();
@@ -107,11 +112,11 @@ fn serial(certificate: &CertificateRecord) -> String {
 
 const fn member_action(change: &MembershipEventKind) -> &'static str {
     match change {
-        MembershipEventKind::Added => "member.add",
-        MembershipEventKind::Promoted => "member.promote",
-        MembershipEventKind::Demoted => "member.demote",
-        MembershipEventKind::Replaced(_) => "member.replace",
-        MembershipEventKind::Removed => "member.remove",
-        _ => "member.change",
+        MembershipEventKind::Added => actions::MEMBER_ADD,
+        MembershipEventKind::Promoted => actions::MEMBER_PROMOTE,
+        MembershipEventKind::Demoted => actions::MEMBER_DEMOTE,
+        MembershipEventKind::Replaced(_) => actions::MEMBER_REPLACE,
+        MembershipEventKind::Removed => actions::MEMBER_REMOVE,
+        _ => actions::MEMBER_CHANGE,
     }
 }

@@ -15,6 +15,7 @@ use rivven_types::{NodeId, internal::lock};
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
+    actions,
     entry::{AuditEntry, AuditOutcome, Recorded},
     file::RotatedFile,
     refusals::Refusals,
@@ -126,7 +127,7 @@ impl Writer {
             let lost = Recorded {
                 at_ms: unix_ms(),
                 node: self.node,
-                entry: AuditEntry::new("audit.lost", format!("{gap} entries"), outcome),
+                entry: AuditEntry::new(actions::AUDIT_LOST, format!("{gap} entries"), outcome),
                 omitted: 0,
             };
             entries.insert(0, lost);

@@ -1,8 +1,8 @@
 //! [`BackupName`]: names of scheduled backups, which tell the node's own files from all others. Pure.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{collections::BTreeMap, fmt};
 
-use der::DateTime;
+use jiff::{Timestamp, civil::DateTime, tz::Offset};
 use rivven_types::{ClusterId, NodeId, internal::SplitMix64};
 
 /// Suffix of complete backups.
@@ -13,6 +13,9 @@ const INCOMPLETE: &str = ".incomplete-";
 
 /// Suffix of backups of another history, which are never deleted.
 const OTHER_HISTORY: &str = ".other-history.backup";
+
+/// Form of the time in a name: ISO 8601 without the colons, which some file systems refuse.
+const DATE_FORMAT: &str = "%Y-%m-%dT%H%M%SZ";
 
 /// Scheduled backup. The order is that of the log, so a clock that jumps does not affect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,15 +93,12 @@ impl BackupName {
         };
         let (rest, index) = stem.rsplit_once('-')?;
         let (date, term) = rest.rsplit_once('-')?;
-        let (day, time) = date.strip_suffix('Z')?.split_once('T')?;
-        let hour = time.get(..2)?;
-        let minute = time.get(2..4)?;
-        let second = time.get(4..)?;
-        let date: DateTime = format!("{day}T{hour}:{minute}:{second}Z").parse().ok()?;
+        let date = DateTime::strptime(DATE_FORMAT, date).ok()?;
+        let date = Offset::UTC.to_timestamp(date).ok()?;
         let parsed = Self {
             term: term.parse().ok()?,
             index: index.parse().ok()?,
-            taken_s: date.unix_duration().as_secs(),
+            taken_s: date.as_second().try_into().ok()?,
             lacked,
         };
         // Only a name that this program writes belongs to it.
@@ -108,8 +108,10 @@ impl BackupName {
 
 impl fmt::Display for BackupName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let date = DateTime::from_unix_duration(Duration::from_secs(self.taken_s));
-        let date = date.unwrap_or(DateTime::INFINITY).to_string().replace(':', "");
+        let time = i64::try_from(self.taken_s)
+            .ok()
+            .and_then(|seconds| Timestamp::from_second(seconds).ok());
+        let date = time.unwrap_or(Timestamp::MAX).strftime(DATE_FORMAT);
         write!(f, "{date}-{}-{}", self.term, self.index)
     }
 }

@@ -19,9 +19,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{names::BackupName, series::BackupSeries, volume::BackupVolume};
+use super::{last_written::LastWritten, names::BackupName, series::BackupSeries, volume::BackupVolume};
 use crate::{
     AuditEntry, AuditOutcome, BackupKind, BackupNote, BackupRun, BackupStatus, ProblemKind, SavedBackup,
+    audit::actions,
     context::{BackupStates, Context},
     raft_handle::RaftHandle,
     status::Stage,
@@ -51,6 +52,7 @@ pub(super) async fn run(
     let note = BackupNote::new(BackupKind::Keys, Some(local.node), &config.dir, Some(interval));
     let writer = Writer {
         series: BackupSeries::new(&config.dir, local.cluster, Some(local.node)),
+        last_written: Arc::new(LastWritten::new(&context.config.data_dir, local.instance)),
         config,
         context: &context,
         node: &node,
@@ -58,6 +60,9 @@ pub(super) async fn run(
         tasks,
     };
     // An unreadable directory is reported by the first attempt.
+    let last_written = Arc::clone(&writer.last_written);
+    let unseen = writer.on_series(move |series| last_written.set_aside_unseen(series));
+    let is_rolled_back = unseen.await.unwrap_or(false);
     let mut status = BackupStatus {
         last: writer.on_series(BackupSeries::last).await.ok().flatten(),
         failure: None,
@@ -84,7 +89,7 @@ pub(super) async fn run(
     let started = node.status();
     let is_beyond = |name: &BackupName| name.is_beyond(started.term, started.applied_index.unwrap_or(0));
     let names = writer.on_series(BackupSeries::names).await.unwrap_or_default();
-    if names.iter().chain(&last_incomplete).any(is_beyond) {
+    if is_rolled_back || names.iter().chain(&last_incomplete).any(is_beyond) {
         next = Next::after(None, interval);
         next_incomplete = next;
     }
@@ -174,6 +179,7 @@ impl Next {
 /// Takes the backups of one node, and writes them to its series.
 struct Writer<'a> {
     series: BackupSeries,
+    last_written: Arc<LastWritten>,
     config: BackupConfig,
     context: &'a Context,
     node: &'a RaftNode<ClusterState>,
@@ -223,7 +229,7 @@ impl Writer<'_> {
         let file = saved.file.display().to_string();
         let node_id = self.context.local.node;
         tracing::info!(node_id, %file, bytes = saved.bytes, "backup written and verified");
-        let audited = AuditEntry::new("backup.save", file, AuditOutcome::Done);
+        let audited = AuditEntry::new(actions::BACKUP_SAVE, file, AuditOutcome::Done);
         self.context.audit.record(audited);
     }
 
@@ -259,9 +265,14 @@ impl Writer<'_> {
         let checksum = backup.checksum();
         let keep = NonZeroUsize::new(self.config.keep);
         let taken_s = unix_ms() / 1_000;
+        let last_written = Arc::clone(&self.last_written);
         let added = self.on_series(move |series| {
             file.sync()?;
-            series.add(checksum, taken_s, keep)
+            let report = series.verify_partial(checksum)?;
+            // The volume may have been absent at the start.
+            last_written.set_aside_unseen(series)?;
+            last_written.record(report.last);
+            series.insert(&report, taken_s, keep)
         });
         added.await
     }

@@ -101,15 +101,30 @@ impl BackupSeries {
         taken_s: u64,
         keep: Option<NonZeroUsize>,
     ) -> io::Result<(SavedBackup, BackupRun)> {
+        self.insert(&self.verify_partial(checksum)?, taken_s, keep)
+    }
+
+    /// First step of [`Self::add`].
+    pub(super) fn verify_partial(&self, checksum: u32) -> io::Result<BackupReport> {
         let report = verify_backup(&self.partial_file(), &Trust::AnySigner).map_err(io::Error::other)?;
         if report.crc32c != checksum {
             return Err(io::Error::other("the written file differs from the backup"));
         }
+        Ok(report)
+    }
+
+    /// Second step of [`Self::add`].
+    pub(super) fn insert(
+        &self,
+        report: &BackupReport,
+        taken_s: u64,
+        keep: Option<NonZeroUsize>,
+    ) -> io::Result<(SavedBackup, BackupRun)> {
         let name = BackupName {
             term: report.last.term,
             index: report.last.index,
             taken_s,
-            lacked: lacked_by(&report),
+            lacked: lacked_by(report),
         };
         let file = match name.lacked {
             None => self.dir.join(name.file_name(&self.prefix)),
@@ -117,9 +132,9 @@ impl BackupSeries {
         };
         self.date_incomplete()?;
         rename(&self.partial_file(), &file)?;
-        let mut run = BackupRun::of_keys(&report);
+        let mut run = BackupRun::of_keys(report);
         run.taken_s = taken_s;
-        match self.delete_surplus(name, &report, keep) {
+        match self.delete_surplus(name, report, keep) {
             Ok(freed) => run.growth_bytes = report.bytes.saturating_sub(freed),
             Err(error) => {
                 let failure = format!("the new backup is good, but old ones cannot be deleted: {error}");
@@ -144,6 +159,27 @@ impl BackupSeries {
         let complete = self.names()?.into_iter().filter(|name| name.lacked.is_none());
         let last = complete.max();
         Ok(last.map(|name| saved(name, self.dir.join(name.file_name(&self.prefix)))))
+    }
+
+    /// Report of the newest intact backup of this history. Reads the whole file.
+    pub(super) fn newest_report(&self) -> io::Result<Option<BackupReport>> {
+        let mut names = self.names()?;
+        names.sort_unstable();
+        let dated = names.iter().rev().map(|name| self.dated(name));
+        let mut files = std::iter::once(self.incomplete()).chain(dated);
+        Ok(files.find_map(|file| verify_backup(&file, &Trust::AnySigner).ok()))
+    }
+
+    /// Sets aside the backups that are beyond `last`. Returns whether there were any.
+    pub(super) fn set_aside_beyond(&self, last: LogPosition) -> io::Result<bool> {
+        let is_beyond = |name: &BackupName| name.is_beyond(last.term, last.index);
+        if self.incomplete_name()?.as_ref().is_some_and(is_beyond) {
+            self.date_incomplete()?;
+        }
+        let mut names = self.names()?;
+        names.retain(is_beyond);
+        names.iter().try_for_each(|name| self.set_aside(name))?;
+        Ok(!names.is_empty())
     }
 
     /// Backups of this history that have a date in their name.

@@ -173,15 +173,18 @@ fn resolved(dir: &Path) -> PathBuf {
     found.as_ref().unwrap_or(&dir).components().collect()
 }
 
-#[cfg(unix)]
-fn device(path: &Path) -> Option<u64> {
-    Some(std::os::unix::fs::MetadataExt::dev(&path.metadata().ok()?))
-}
-
-/// A write to an absent drive fails by itself.
-#[cfg(not(unix))]
-const fn device(_: &Path) -> Option<u64> {
-    None
+cfg_select! {
+    unix => {
+        fn device(path: &Path) -> Option<u64> {
+            Some(std::os::unix::fs::MetadataExt::dev(&path.metadata().ok()?))
+        }
+    }
+    _ => {
+        /// A write to an absent drive fails by itself.
+        const fn device(_: &Path) -> Option<u64> {
+            None
+        }
+    }
 }
 
 #[cfg(target_os = "linux")]
