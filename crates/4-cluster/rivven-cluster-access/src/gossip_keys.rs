@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 use rivven_cluster_metadata::published::Published;
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{
-    ProblemKind, RotateError, StartError, catalogue::Problems, context::Context, error::discard_damaged,
-    raft_handle::RaftHandle,
+    ProblemKind, RotateError, StartError, audit::actions, catalogue::Problems, context::Context,
+    error::discard_damaged, raft_handle::RaftHandle,
 };
 use rivven_partition::{Liveness, NodeStatus, PartitionState};
 use rivven_raft::{Consistency, RaftNode, Role};
@@ -248,7 +248,7 @@ impl ControllerTerm {
             KeyStep::Activate | KeyStep::Retire => None,
         });
         for reason in reasons {
-            context.audit.record_own("gossip-key.rotate", "", reason);
+            context.audit.record_own(actions::GOSSIP_KEY_ROTATE, "", reason);
         }
         done.iter().any(|step| matches!(step, KeyStep::Stage { .. }))
     }

@@ -21,7 +21,6 @@ mod yaml;
 pub use agreement::Compared;
 pub use check::paths::check_expanded;
 pub use error::{ConfigError, ConfigErrorKind};
-pub use load::MAX_CONFIG_BYTES;
 pub use reference::{SettingRow, settings_reference};
 pub use schema::Agreement;
 pub use settings::{

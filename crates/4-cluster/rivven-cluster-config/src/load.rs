@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Maximum size of a configuration file in bytes; longer files are refused before parsing.
-pub const MAX_CONFIG_BYTES: u64 = 1024 * 1024;
+pub(crate) const MAX_CONFIG_BYTES: u64 = 1024 * 1024;
 
 /// Prefix of environment variables that are settings; `__` separates the keys of a path.
 const ENV_PREFIX: &str = "RIVVEN_CLUSTER__";
@@ -35,7 +35,7 @@ impl ClusterConfig {
     /// Reads the file at `path`; see [`Self::from_yaml_str`].
     ///
     /// # Errors
-    /// Same as [`Self::from_yaml_str`]; also if the file cannot be read, is longer than [`MAX_CONFIG_BYTES`], or is
+    /// Same as [`Self::from_yaml_str`]; also if the file cannot be read, is longer than 1 MiB, or is
     /// neither UTF-8 nor UTF-16 with a byte-order mark.
     pub fn from_yaml_file(path: impl AsRef<Path>) -> Result<Self, ConfigError> {
         let path = path.as_ref();

@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     AuditEntry, AuditOutcome, Problem, ProblemKind,
     admission::record_names,
+    audit::actions,
     context::Context,
     founding::{
         AskPermit, Compare, Founder, Founders, Founding, FoundingId, Introduce, Propose, Report, View,
@@ -75,7 +76,11 @@ pub async fn run(starter: Arc<RaftStarter>) {
     match node.initialize_bound(voters.collect()).await {
         Ok(()) => {
             tracing::info!(node_id = local.node, founding_id = %founding.id, "founded the cluster");
-            let mut entry = AuditEntry::new("cluster.found", local.cluster.to_string(), AuditOutcome::Done);
+            let mut entry = AuditEntry::new(
+                actions::CLUSTER_FOUND,
+                local.cluster.to_string(),
+                AuditOutcome::Done,
+            );
             let nodes: Vec<_> = founding.founders.keys().collect();
             entry.parameters = Some(json!({ "nodes": nodes }).to_string());
             context.audit.record(entry);
@@ -99,7 +104,9 @@ async fn begin_with_newest_level(context: &Context, node: &RaftNode<ClusterState
                 tracing::info!(node_id, level, "the cluster begins with this feature level");
                 let object = format!("{RIVVEN_FEATURE} {level}");
                 let reason = "the cluster is new, and every member supports the level";
-                return context.audit.record_own("feature.finalize", object, reason);
+                return context
+                    .audit
+                    .record_own(actions::FEATURE_FINALIZE, object, reason);
             }
             Err(FinalizeError::Unsupported { supported, .. }) if (1..newest).contains(&supported) => {
                 newest = supported

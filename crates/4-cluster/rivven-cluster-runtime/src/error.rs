@@ -116,18 +116,6 @@ impl StartError {
     pub fn actions(&self) -> Vec<Action> {
         actions_of(self.code())
     }
-
-    /// Whether the cause is a wrong setting rather than the machine: exit code 2 of `rivven-node`.
-    #[must_use]
-    pub const fn is_config(&self) -> bool {
-        matches!(
-            self,
-            Self::Config(_)
-                | Self::NodeIdMismatch { .. }
-                | Self::InvalidState { .. }
-                | Self::InvalidService { .. }
-        )
-    }
 }
 
 explain! {

@@ -23,7 +23,9 @@ use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::{ClusterId, Explain as _, InstanceId, NodeId, PeerAddr, explain};
 
 use crate::{
-    AuditLog, StartError, certificates,
+    AuditLog, StartError,
+    audit::actions,
+    certificates,
     founding::{
         Founder, Founding, FoundingId,
         file::{self, FOUNDING_FILE},
@@ -324,7 +326,7 @@ pub async fn restore(
     partial.finish()?;
     permit.use_up();
     let file = backup.display().to_string();
-    AuditLog::new(node, config.audit).record_command("backup.restore", file);
+    AuditLog::new(node, config.audit).record_command(actions::BACKUP_RESTORE, file);
     Ok(Restored {
         cluster,
         node,
@@ -430,7 +432,7 @@ pub async fn recover<'a>(node: impl Into<RecoverOptions<'a>>) -> Result<Recovere
         "recovered the cluster with this node as its only member"
     );
     let cluster = refounding.cluster.to_string();
-    AuditLog::new(plan.node, audit).record_command("cluster.recover", cluster);
+    AuditLog::new(plan.node, audit).record_command(actions::CLUSTER_RECOVER, cluster);
     Ok(Recovered {
         refounding,
         founding: founding.0,
@@ -440,7 +442,7 @@ pub async fn recover<'a>(node: impl Into<RecoverOptions<'a>>) -> Result<Recovere
 /// Prepares the founding of `dir` for a start.
 ///
 /// # Errors
-/// As [`finish_recovery`]; also if the log has lost its founding, and so could continue in any other.
+/// A disk error, or the log is unreadable; also if the log has lost its founding, and so could continue in any other.
 pub fn prepare_founding(dir: &NodeDir) -> Result<(), StartError> {
     finish_recovery(dir)?;
     let path = dir.path().join(FOUNDING_FILE);
@@ -455,7 +457,7 @@ pub fn prepare_founding(dir: &NodeDir) -> Result<(), StartError> {
 ///
 /// # Errors
 /// A disk error, or the log is unreadable. Nothing was changed.
-pub fn finish_recovery(dir: &NodeDir) -> Result<(), StartError> {
+fn finish_recovery(dir: &NodeDir) -> Result<(), StartError> {
     let next = dir.path().join(NEXT_FILE);
     let path = dir.path().join(FOUNDING_FILE);
     let failed = |cause: io::Error| StartError::file(&next, cause);

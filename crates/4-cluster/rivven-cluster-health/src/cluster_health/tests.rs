@@ -15,6 +15,7 @@ use super::{
 };
 
 mod credentials;
+mod services;
 mod sick;
 
 /// Time of the judgement, in seconds since 1970-01-01 UTC.

@@ -117,27 +117,30 @@ pub(super) fn read_process() -> Option<Memory> {
     read_machine().or_else(|| read(Path::new("/")))
 }
 
-/// Memory of the machine, and the resident part of this process.
-#[cfg(any(target_os = "macos", windows))]
-fn read_machine() -> Option<Memory> {
-    use sysinfo::{MemoryRefreshKind, Process, ProcessRefreshKind, ProcessesToUpdate, System};
+cfg_select! {
+    any(target_os = "macos", windows) => {
+        /// Memory of the machine, and the resident part of this process.
+        fn read_machine() -> Option<Memory> {
+            use sysinfo::{MemoryRefreshKind, Process, ProcessRefreshKind, ProcessesToUpdate, System};
 
-    let pid = sysinfo::get_current_pid().ok()?;
-    let mut system = System::new().ok()?;
-    system.refresh_memory_specifics(MemoryRefreshKind::nothing().with_ram());
-    let only_memory = ProcessRefreshKind::nothing().with_memory();
-    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, only_memory);
-    let memory = Memory {
-        bytes: system.total_memory(),
-        source: Source::Machine,
-        used: system.process(pid).map_or(0, Process::memory),
-    };
-    (memory.bytes > 0).then_some(memory)
-}
-
-#[cfg(not(any(target_os = "macos", windows)))]
-const fn read_machine() -> Option<Memory> {
-    None
+            let pid = sysinfo::get_current_pid().ok()?;
+            let mut system = System::new().ok()?;
+            system.refresh_memory_specifics(MemoryRefreshKind::nothing().with_ram());
+            let only_memory = ProcessRefreshKind::nothing().with_memory();
+            system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, only_memory);
+            let memory = Memory {
+                bytes: system.total_memory(),
+                source: Source::Machine,
+                used: system.process(pid).map_or(0, Process::memory),
+            };
+            (memory.bytes > 0).then_some(memory)
+        }
+    }
+    _ => {
+        const fn read_machine() -> Option<Memory> {
+            None
+        }
+    }
 }
 
 /// Tightest limit of this process, according to the files below `root`.

@@ -274,7 +274,7 @@ impl BackupNote {
 
     /// Tells the cluster of a complete backup from `taken_s` that a schedule has found at its start.
     ///
-    /// A restored cluster does not know of the last backup, and releases before 0.1.5 report none. Without this call, a
+    /// A restored cluster does not know of the last backup. Without this call, a
     /// backup would seem overdue until the next one. A failure is only logged.
     pub async fn store_found(&self, kv: &Kv, taken_s: u64) {
         // A backup from the future tells nothing about its age.
