@@ -53,7 +53,7 @@ fn figure(placeholder: &str, sources: &Sources) -> Result<String> {
     let (unit, source) = placeholder.split_once(' ').context("it has no scope")?;
     let value = match source.split_once(' ').context("it has no expression")? {
         ("setting", name) => {
-            let key = Key::up_to(u32::MAX).find(|key| key.name == name);
+            let key = Key::ALL.iter().find(|key| key.name == name);
             key.context("there is no such setting")?.default.parse()?
         }
         (scope, expression) => sources.evaluate(scope, expression)?,

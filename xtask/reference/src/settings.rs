@@ -31,7 +31,7 @@ pub(crate) fn of_a_node() -> String {
 }
 
 pub(crate) fn of_the_cluster() -> String {
-    let rows = Key::up_to(u32::MAX).map(|key| {
+    let rows = Key::ALL.iter().map(|key| {
         let scope = match key.scope {
             Scope::Cluster => "the cluster",
             Scope::Topic => "the cluster or a topic",
