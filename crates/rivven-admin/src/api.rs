@@ -113,24 +113,10 @@ pub struct MemberBody {
     pub incarnation: u64,
 }
 
-/// Body of `POST /v1/topics`, without the settings of a [`NewTopicBody`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Body of `POST /v1/topics`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CreateTopicBody {
-    /// Name of the topic.
-    pub name: String,
-    /// Number of partitions.
-    pub partitions: u32,
-    /// Replicas of each partition. Default: `partitioning.replication_factor` of the asked node.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replication_factor: Option<u16>,
-}
-
-/// Body of `POST /v1/topics`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename = "CreateTopicBody")]
-#[non_exhaustive]
-pub struct NewTopicBody {
     /// Name of the topic.
     pub name: String,
     /// Number of partitions.
@@ -141,23 +127,6 @@ pub struct NewTopicBody {
     /// Settings by key.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,
-}
-
-impl From<CreateTopicBody> for NewTopicBody {
-    fn from(
-        CreateTopicBody {
-            name,
-            partitions,
-            replication_factor,
-        }: CreateTopicBody,
-    ) -> Self {
-        Self {
-            name,
-            partitions,
-            replication_factor,
-            settings: BTreeMap::new(),
-        }
-    }
 }
 
 /// Body of `PATCH /v1/topics/{name}`. Fields that are left out do not change.
@@ -288,7 +257,6 @@ pub struct UncleanElectionBody {
 
 /// Answer of `GET /v1/positions`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PositionsBody {
     /// Replicas that have told where their data ends, the one with the most data first.
     pub replicas: Vec<PositionBody>,
@@ -296,7 +264,6 @@ pub struct PositionsBody {
 
 /// End of the data of one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PositionBody {
     /// Node of the replica.
     pub node: NodeId,
@@ -356,20 +323,25 @@ pub struct TopicBody {
     pub partitions: u32,
     /// Replicas of each partition.
     pub replication_factor: u16,
+    /// Settings of the topic itself.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: BTreeMap<String, String>,
 }
 
-/// Answer of `GET /v1/assignments`.
+/// Answer of `GET /v1/assignments` and `GET /v1/topics/{name}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssignmentsBody {
     /// Log index of the last change of the assignments: equal generations mean equal assignments.
     pub generation: u64,
+    /// Settings of the topic itself, in the answer of `GET /v1/topics/{name}`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: BTreeMap<String, String>,
     /// All partitions, sorted by topic and number.
     pub partitions: Vec<PartitionBody>,
 }
 
 /// Part of the events `snapshot` and `changes` of `GET /v1/assignments` and `GET /v1/topics/{name}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AssignmentEventBody {
     /// Log index of the last change of the assignments.
     pub generation: u64,

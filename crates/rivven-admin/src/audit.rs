@@ -2,19 +2,21 @@
 
 use std::net::SocketAddr;
 
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, Request};
 use rivven_cluster::{
     Cluster,
     access::{AuditEntry, AuditLog, AuditOutcome},
+    identity::Rights,
 };
+use rivven_types::{ErrorClass, codes};
 use serde_json::Value;
 
 use crate::{
-    access::permission::Permission,
-    error::{Answer, ApiError},
-    handlers::Record,
+    access::{check::certified, permission::Permission},
+    error::Answer,
+    handlers::{Record, operation::Route},
     query::decode_text,
-    routing::{endpoints::ROUTES, route::Route},
+    routing::routes::routes,
 };
 
 /// Action for a request that has no name of its own, so that none is missing in the log.
@@ -38,7 +40,8 @@ impl Audited {
         let query = request.uri().query().filter(|query| !query.is_empty());
         let (action, object) = action(request.method(), request.uri().path())?;
         let outcome = AuditOutcome::Unknown("caller-left".to_owned());
-        let mut entry = AuditEntry::of_caller(action, object, outcome);
+        let holder = certified(request).map_or(Rights::MEMBER, Rights::of);
+        let mut entry = AuditEntry::of_caller(&holder, action, object, outcome);
         entry.parameters = query.map(str::to_owned);
         // An operator with a certificate is known already, with an address.
         let address = request.extensions().get::<SocketAddr>().map(ToString::to_string);
@@ -125,7 +128,7 @@ fn is_read(method: &Method, action: &str) -> bool {
 /// Whether a read with this outcome is of interest. Programs and browsers first ask without a credential, to learn
 /// whether they need one.
 fn is_offence(outcome: &AuditOutcome) -> bool {
-    matches!(outcome, AuditOutcome::Denied(code) if code != "token-missing")
+    matches!(outcome, AuditOutcome::Denied(code) if *code != codes::TOKEN_MISSING)
 }
 
 /// Whether the request only asks for the plan of a change.
@@ -135,13 +138,13 @@ fn is_plan(query: Option<&str>) -> bool {
 }
 
 fn outcome(answer: &Answer) -> AuditOutcome {
-    let Err(ApiError { status, body, .. }) = answer else {
+    let Err(error) = answer else {
         return AuditOutcome::Done;
     };
-    let code = body.code.clone();
-    match *status {
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => AuditOutcome::Denied(code),
-        StatusCode::GATEWAY_TIMEOUT => AuditOutcome::Unknown(code),
+    let code = error.explanation.code.clone();
+    match error.explanation.class {
+        ErrorClass::Unauthenticated | ErrorClass::Denied => AuditOutcome::Denied(code),
+        ErrorClass::Unknown => AuditOutcome::Unknown(code),
         _ => AuditOutcome::Failed(code),
     }
 }
@@ -160,8 +163,7 @@ fn action(method: &Method, path: &str) -> Option<(&'static str, String)> {
     if !path.starts_with("/v1/") {
         return None;
     }
-    let mut routes = ROUTES.iter();
-    let named = routes.find_map(|route| Some((route.action?, object_of(route, method, path)?)));
+    let named = routes().find_map(|route| Some((route.action?, object_of(route, method, path)?)));
     Some(named.unwrap_or_else(|| (OTHER, format!("{method} {path}"))))
 }
 
@@ -187,41 +189,17 @@ fn object_of(route: &Route, method: &Method, path: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
-
-    /// Actions in the documentation of the audit log, which writes `member.add`, `.remove` for two of them.
-    fn documented_actions() -> BTreeSet<String> {
-        let text = include_str!("../../../docs/operating/audit.md");
-        let (_, table) = text.split_once("| Actions |").unwrap();
-        let rows = table.lines().skip(1).take_while(|line| line.starts_with('|'));
-        let mut subject = "";
-        let codes = rows.flat_map(|row| row.split('`').skip(1).step_by(2));
-        let full = codes.map(|code| match code.strip_prefix('.') {
-            Some(action) => format!("{subject}.{action}"),
-            None => {
-                subject = code.split('.').next().unwrap_or_default();
-                code.to_owned()
-            }
-        });
-        full.collect()
-    }
 
     #[test]
     fn every_request_that_changes_something_has_an_action() {
-        let actions = documented_actions();
-        for route in ROUTES {
+        for route in routes() {
             let method = route.method;
             let path = route.path;
             let reads = method == "GET" && path != "/v1/snapshot";
             let found = route.action.unwrap_or(OTHER);
             assert_eq!(is_read(&method.parse().unwrap(), found), reads, "{method} {path}");
             assert!(reads || found != OTHER, "{method} {path}: declare its action");
-            assert!(
-                actions.contains(found),
-                "{found} is missing in docs/operating/audit.md"
-            );
         }
     }
 

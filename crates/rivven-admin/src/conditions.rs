@@ -3,13 +3,14 @@
 //! Other conditions are ignored: no resource has a modification date or is served in ranges (sections 13.1.3 to
 //! 13.1.5).
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt::Display};
 
 use http_body_util::{BodyExt as _, Empty};
 use hyper::{
     HeaderMap, Response, StatusCode,
     header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH},
 };
+use rivven_types::codes;
 
 use crate::error::{ApiError, Body};
 
@@ -185,26 +186,24 @@ pub(crate) fn refuse_unless_met(revisions: &Revisions) -> Result<(), ApiError> {
         return Ok(());
     }
     Err(ApiError::new(
-        StatusCode::PRECONDITION_FAILED,
-        "condition-not-supported",
+        codes::CONDITION_NOT_SUPPORTED,
         "only changes of keys support entity tags, and nothing was changed",
         "leave out If-Match and If-None-Match",
     ))
 }
 
 /// Error for a condition that does not hold.
-pub(crate) fn not_met(message: impl Into<String>) -> ApiError {
+pub(crate) fn not_met(message: impl Display) -> ApiError {
     ApiError::new(
-        StatusCode::PRECONDITION_FAILED,
-        "revision-mismatch",
+        codes::REVISION_MISMATCH,
         message,
         "read the key again, then decide whether to repeat the change",
     )
 }
 
 fn malformed(name: &HeaderName) -> ApiError {
-    ApiError::bad_request(
-        "bad-parameter",
+    ApiError::new(
+        codes::BAD_PARAMETER,
         format!("the header {name} is not a list of entity tags"),
         r#"write tags as ETag has them, in double quotes: "7", or *"#,
     )

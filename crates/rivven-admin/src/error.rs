@@ -1,6 +1,6 @@
 //! Error answers of the API.
 
-use std::convert::Infallible;
+use std::{convert::Infallible, fmt::Display};
 
 use http_body_util::{BodyExt as _, Empty, Full, combinators::UnsyncBoxBody};
 use hyper::{
@@ -8,6 +8,7 @@ use hyper::{
     body::{Body as _, Bytes},
     header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER},
 };
+use rivven_types::{Code, ErrorClass, Explain, Explanation, codes};
 use serde::{Deserialize, Serialize};
 
 /// Body of an answer: complete, or streamed.
@@ -25,6 +26,15 @@ pub(crate) const BYTES: &str = "application/octet-stream";
 /// Media type of health checks.
 pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
 
+/// Media type of the page for browsers.
+pub(crate) const HTML: &str = "text/html";
+
+/// Media type of pictures.
+pub(crate) const SVG: &str = "image/svg+xml";
+
+/// Media type of the Prometheus text format.
+pub(crate) const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
+
 /// Result of a request.
 pub(crate) type Answer = Result<Response<Body>, ApiError>;
 
@@ -39,60 +49,62 @@ pub struct ErrorBody {
     pub remedy: String,
 }
 
+impl From<Explanation> for ErrorBody {
+    fn from(explanation: Explanation) -> Self {
+        let remedy = explanation.remedy_or_default();
+        Self {
+            code: explanation.code,
+            message: explanation.cause,
+            remedy: remedy.unwrap_or_else(|| "correct the request".to_owned()),
+        }
+    }
+}
+
+impl Explain for ErrorBody {
+    fn explain(&self) -> Explanation {
+        Explanation::from_message(&self.code, &self.message).with_remedy(&self.remedy)
+    }
+}
+
+/// Error answer. The class of its code decides the status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ApiError {
-    pub(crate) status: StatusCode,
-    pub(crate) body: ErrorBody,
+    pub(crate) explanation: Explanation,
     /// Headers that the status requires.
     headers: Vec<(HeaderName, HeaderValue)>,
 }
 
-impl ApiError {
-    pub(crate) fn new(
-        status: StatusCode,
-        code: &str,
-        message: impl Into<String>,
-        remedy: impl Into<String>,
-    ) -> Self {
-        let body = ErrorBody {
-            code: code.to_owned(),
-            message: message.into(),
-            remedy: remedy.into(),
-        };
+impl<E: Explain> From<E> for ApiError {
+    fn from(error: E) -> Self {
+        let mut explanation = error.explain();
+        // Clients of the API do not see the calls between nodes.
+        if explanation.code == codes::MAYBE_EXECUTED {
+            explanation.code = codes::UNKNOWN_OUTCOME.into();
+        }
         Self {
-            status,
-            body,
+            explanation,
             headers: Vec::new(),
         }
     }
+}
 
-    pub(crate) fn bad_request(code: &str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, code, message, remedy)
-    }
-
-    pub(crate) fn not_found(code: &str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self::new(StatusCode::NOT_FOUND, code, message, remedy)
-    }
-
-    /// Error whose `message` has the form "cause; remedy", or is only a cause; `remedy` is the default.
-    pub(crate) fn explained(status: StatusCode, code: &str, message: &str, remedy: &str) -> Self {
-        let (cause, remedy) = message.split_once("; ").unwrap_or((message, remedy));
-        Self::new(status, code, cause, remedy)
+impl ApiError {
+    pub(crate) fn new(code: Code, cause: impl Display, remedy: impl Display) -> Self {
+        Explanation::new(code, cause).with_remedy(remedy).into()
     }
 
     pub(crate) fn unknown_path() -> Self {
-        Self::not_found(
-            "unknown-path",
+        Self::new(
+            codes::UNKNOWN_PATH,
             "nothing is served at this path",
-            "see docs/operating/admin-api.md for the paths",
+            "GET /v1/openapi.json lists the paths",
         )
     }
 
     /// Error for a method that the path does not accept; `allow` lists those that it does (RFC 9110, section 15.5.6).
     pub(crate) fn method_not_allowed(allow: &str) -> Self {
         let error = Self::new(
-            StatusCode::METHOD_NOT_ALLOWED,
-            "method-not-allowed",
+            codes::METHOD_NOT_ALLOWED,
             "this path does not accept that method",
             format!("use one of: {allow}"),
         );
@@ -105,11 +117,21 @@ impl ApiError {
 
     pub(crate) fn too_large(limit: usize) -> Self {
         Self::new(
-            StatusCode::PAYLOAD_TOO_LARGE,
-            "body-too-large",
+            codes::BODY_TOO_LARGE,
             format!("the request body is longer than {limit} bytes, a fixed limit"),
             "send less, or split the value over several keys",
         )
+    }
+
+    pub(crate) fn with_remedy(mut self, remedy: impl Display) -> Self {
+        self.explanation = self.explanation.with_remedy(remedy);
+        self
+    }
+
+    /// For a request in which the code has another meaning than elsewhere.
+    pub(crate) fn of_class(mut self, class: ErrorClass) -> Self {
+        self.explanation.class = class;
+        self
     }
 
     pub(crate) fn with(mut self, name: HeaderName, value: HeaderValue) -> Self {
@@ -117,11 +139,20 @@ impl ApiError {
         self
     }
 
+    pub(crate) fn status(&self) -> StatusCode {
+        StatusCode::from_u16(self.explanation.class.http_status())
+            .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+    }
+
+    pub(crate) fn body(&self) -> ErrorBody {
+        self.explanation.clone().into()
+    }
+
     pub(crate) fn into_response(self) -> Response<Body> {
-        let mut response = json(self.status, &self.body);
+        let mut response = json(self.status(), &self.body());
         response.headers_mut().extend(self.headers);
         // A quota that tells no time is a rate per second.
-        if self.status == StatusCode::TOO_MANY_REQUESTS {
+        if self.explanation.class == ErrorClass::Throttled {
             response
                 .headers_mut()
                 .entry(RETRY_AFTER)

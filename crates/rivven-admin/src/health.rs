@@ -11,24 +11,23 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use hyper::{Method, Request, Response, StatusCode, body::Body as HttpBody, service::Service};
-use rivven_cluster::{Check, Cluster, Consistency};
+use rivven_cluster::{Check, Cluster, Consistency, Kv};
+use rivven_types::codes;
 use tokio::{net::TcpListener, time::timeout};
 
 use crate::{
     MetricsRecorder,
     access::permission::Permission,
-    error::{ApiError, Body, TEXT, plain, without_body},
-    handlers::{Api, Params, Prepared, Raw, respond},
+    error::{Answer, ApiError, Body, PROMETHEUS, TEXT, plain, without_body},
+    handlers::{Api, Call, operation::operation},
     metrics,
+    schema::Raw,
     server::{self, Accepted, Connect, ConnectionPolicy},
 };
 
 /// Start of the line of a failed check in the answer of `livez` or `readyz`. Commands of other releases count these
 /// lines to choose the fittest node, so the mark must not change.
 pub const FAILED_CHECK_MARK: &str = "[-]";
-
-/// Media type of the Prometheus text format.
-pub(crate) const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Header that makes `/readyz` of the admin API ask a quorum.
 const CONFIRM: &str = "rivven-confirm";
@@ -164,29 +163,61 @@ impl<B> tower_service::Service<Request<B>> for HealthService {
     }
 }
 
-pub(crate) fn livez(params: &mut Params<'_>) -> Prepared<Raw> {
-    serve(HealthRoute::Livez(check_name(params)))
+operation! {
+    /// Check that the node needs no restart.
+    Livez
+    GET "/livez" -> Raw as TEXT;
+    tag: Monitoring, needs: Open, cost: CORE_READ;
+    respond: |_, call| serve(HealthRoute::Livez(None), call)
 }
 
-pub(crate) fn readyz(params: &mut Params<'_>) -> Prepared<Raw> {
-    match check_name(params) {
-        None if params.headers.contains_key(CONFIRM) => {
-            respond(async |api, _| Ok(confirmed(&api.cluster).await))
-        }
-        check => serve(HealthRoute::Readyz(check)),
+operation! {
+    /// Run one of the liveness checks.
+    LivezCheck {
+        /// Name of the check.
+        check: String,
+    }
+    GET "/livez/{*check}" -> Raw as TEXT;
+    tag: Monitoring, needs: Open, cost: CORE_READ;
+    respond: |request, call| serve(HealthRoute::Livez(Some(request.check)), call)
+}
+
+operation! {
+    /// Check that the node can serve requests.
+    Readyz
+    GET "/readyz" -> Raw as TEXT;
+    tag: Monitoring, needs: Open, cost: CORE_READ;
+    respond: readyz
+}
+
+operation! {
+    /// Run one of the readiness checks.
+    ReadyzCheck {
+        /// Name of the check.
+        check: String,
+    }
+    GET "/readyz/{*check}" -> Raw as TEXT;
+    tag: Monitoring, needs: Open, cost: CORE_READ;
+    respond: |request, call| serve(HealthRoute::Readyz(Some(request.check)), call)
+}
+
+operation! {
+    /// Read the metrics of the node in the Prometheus text format.
+    Metrics
+    GET "/metrics" -> Raw as PROMETHEUS;
+    tag: Monitoring, needs: Metrics, cost: CORE_READ;
+    respond: |_, call| serve(HealthRoute::Metrics, call)
+}
+
+async fn readyz(_: Readyz, call: Call) -> Answer {
+    match call.headers.contains_key(CONFIRM) {
+        true => Ok(confirmed(&call.kv(), &call.api.cluster).await),
+        false => serve(HealthRoute::Readyz(None), call).await,
     }
 }
 
-pub(crate) fn scrape(_: &mut Params<'_>) -> Prepared<Raw> {
-    serve(HealthRoute::Metrics)
-}
-
-fn check_name(params: &Params<'_>) -> Option<String> {
-    Some(params.argument.to_owned()).filter(|name| !name.is_empty())
-}
-
-fn serve(route: HealthRoute) -> Prepared<Raw> {
-    respond(async move |api, _| Ok(answer(&api.cluster, api.metrics.as_ref(), &route)))
+fn serve(route: HealthRoute, Call { api, .. }: Call) -> Ready<Answer> {
+    ready(Ok(answer(&api.cluster, api.metrics.as_ref(), &route)))
 }
 
 fn answer(cluster: &Cluster, recorder: Option<&MetricsRecorder>, route: &HealthRoute) -> Response<Body> {
@@ -208,10 +239,9 @@ fn answer(cluster: &Cluster, recorder: Option<&MetricsRecorder>, route: &HealthR
 
 /// Readiness that a quorum has confirmed. Without that, a node stays ready for some seconds after it was cut off, so
 /// that an election does not take it out of service.
-async fn confirmed(cluster: &Cluster) -> Response<Body> {
+async fn confirmed(kv: &Kv, cluster: &Cluster) -> Response<Body> {
     let mut all = cluster.readiness();
     if all.iter().all(|check| check.ok) {
-        let kv = cluster.kv();
         let read = timeout(CONFIRM_TIMEOUT, kv.get("readyz", Consistency::Linearizable)).await;
         let ok = matches!(read, Ok(Ok(_)));
         let verb = if ok { "has confirmed" } else { "did not confirm" };
@@ -232,8 +262,8 @@ pub(crate) fn checks(endpoint: &str, checks: &[Check], name: Option<&str>) -> Re
         .collect();
     if let Some(name) = name.filter(|_| asked.is_empty()) {
         let known: Vec<_> = checks.iter().map(|check| check.name).collect();
-        return ApiError::not_found(
-            "unknown-check",
+        return ApiError::new(
+            codes::UNKNOWN_CHECK,
             format!("{endpoint} has no check `{}`", name.escape_default()),
             format!("use one of: {}", known.join(", ")),
         )

@@ -1,8 +1,8 @@
 //! HTTP API of a cluster node, as services of [`hyper`] and of tower.
 //!
 //! [`AdminService`] serves operators and programs; [`HealthService`] serves health probes and metrics scrapers. Run
-//! them with their `serve` methods, or mount them in an existing server. Bodies are JSON, such as [`StatusBody`];
-//! errors are an [`ErrorBody`]. [`AdminService::with_remote_operators`] serves the same requests over QUIC.
+//! them with their `serve` methods, or mount them in an existing server. [`AdminService::with_remote_operators`]
+//! serves the same requests over QUIC.
 #![doc = ""]
 #![doc = include_str!("../README.md")]
 
@@ -18,43 +18,55 @@ mod pieces;
 mod query;
 mod remote;
 mod routing;
+mod schema;
 mod server;
 mod service;
 mod startup;
 
-pub use access::{
-    admin_token::{AdminToken, TOKEN_BYTES},
-    proof::{CHALLENGE_HEADER, PROOF_HEADER},
-};
-pub use api::*;
-pub use error::ErrorBody;
-pub use handlers::snapshot::MAX_BACKUPS;
+pub use access::admin_token::{AdminToken, TOKEN_BYTES};
 pub use health::HealthService;
-pub use metrics::{
-    MAX_SERIES, MetricsRecorder, RecorderInUse,
-    facade::{PrefixedRecorder, report_metrics},
-    names::reported_metrics,
-};
-pub use remote::{
-    AdminRequest, AnswerPart, ContinueAnswer, MAX_PART_BYTES, MAX_UNFINISHED_ANSWERS, RemoteAnswer,
-    RemoteRequest,
-};
-pub use server::{
-    BODY_TIMEOUT, BindError, HEADER_TIMEOUT, HEALTH_HEADER_TIMEOUT, MAX_CONNECTIONS, MAX_HEADER_BYTES,
-    MAX_HEADERS, MAX_WATCHES, STOP_GRACE, WRITE_TIMEOUT, bind_admin, bind_health,
-};
-pub use service::{AdminOptions, AdminService, MAX_BODY_BYTES};
+pub use metrics::{MetricsRecorder, RecorderInUse, facade::report_metrics};
+pub use server::{BindError, bind_admin, bind_health};
+pub use service::{AdminOptions, AdminService};
 pub use startup::Startup;
 
-/// Endpoints and their dates, for the client in `rivven-node` of the same version. They may change in any release.
+/// Requests, bodies and limits, for `rivven-node` and the tools of the same version. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    #[cfg(feature = "streams")]
-    pub use crate::query::date::{checked_ms, date_ms};
     pub use crate::{
-        access::proof::Challenge,
-        handlers::Raw,
+        access::proof::{CHALLENGE_HEADER, Challenge, PROOF_HEADER},
+        api::*,
+        error::ErrorBody,
+        handlers::{
+            keys::{ReadOptions, WriteOptions},
+            locks::Contention,
+            members::ChangeOptions,
+            operation::{Encoded, Operation},
+            paging::Paging,
+            partitions::PlanQuery,
+            snapshot::{MAX_BACKUPS, ReadLevel},
+        },
         health::FAILED_CHECK_MARK,
-        routing::{endpoint::Endpoint, endpoints},
+        metrics::{MAX_SERIES, names::reported_metrics},
+        query::field::Json,
+        remote::{
+            AdminRequest, AnswerPart, ContinueAnswer, MAX_PART_BYTES, MAX_UNFINISHED_ANSWERS, RemoteAnswer,
+            RemoteRequest,
+        },
+        routing::{
+            reference::{audit_actions, routes_markdown},
+            routes::ops,
+        },
+        schema::Raw,
+        server::{
+            BODY_TIMEOUT, HEADER_TIMEOUT, HEALTH_HEADER_TIMEOUT, MAX_CONNECTIONS, MAX_HEADER_BYTES,
+            MAX_HEADERS, MAX_WATCHES, STOP_GRACE, WRITE_TIMEOUT,
+        },
+        service::MAX_BODY_BYTES,
+    };
+    #[cfg(feature = "streams")]
+    pub use crate::{
+        handlers::{groups::Edge, records::Moment},
+        query::date::{checked_ms, date_ms},
     };
 }

@@ -139,9 +139,6 @@ impl MetricsRecorder {
     }
 
     /// All metrics in the Prometheus text format.
-    ///
-    /// Metrics of the node's libraries appear with the prefix `rivven_`, and once more under their own names, which
-    /// were the only ones in earlier releases.
     #[must_use]
     pub fn render(&self) -> String {
         self.render_if(|_| true)
@@ -160,15 +157,9 @@ impl MetricsRecorder {
         state.remove_unreported(Instant::now(), EXPIRY);
         state.remove_former_peers();
         for (name, series) in state.series.iter().filter(|(name, _)| is_shown(name)) {
-            if let Some(metric) = names::of_library(name) {
-                let prefixed = names::prefixed(name);
-                family(&prefixed, Some(metric.help), series, &mut text);
-                let former = format!("Former name of {prefixed}.");
-                family(name, Some(&former), series, &mut text);
-            } else {
-                let help = state.described.get(name).map(|(help, _)| &**help);
-                family(name, help, series, &mut text);
-            }
+            let described = state.described.get(name).map(|(help, _)| &**help);
+            let help = names::of_library(name).map(|metric| metric.help).or(described);
+            family(name, help, series, &mut text);
         }
         let refused = self.0.refused.load(Ordering::Relaxed);
         text + &samples_text(&[(names::REFUSED, None, refused)])

@@ -9,17 +9,19 @@ mod wire;
 use std::sync::{Arc, Weak};
 
 use hyper::Response;
-use rivven_cluster::transport::Rejection;
+use rivven_cluster::{identity::Rights, transport::Rejection};
+use rivven_types::{Explanation, codes};
 
 use self::partial_responses::PartialResponses;
-pub use self::{
-    partial_responses::MAX_UNFINISHED_ANSWERS,
-    wire::{AdminRequest, AnswerPart, ContinueAnswer, MAX_PART_BYTES, RemoteAnswer, RemoteRequest},
-};
 use crate::{
     AdminService,
     error::{ApiError, Body},
     handlers::Api,
+};
+
+pub use self::{
+    partial_responses::MAX_UNFINISHED_ANSWERS,
+    wire::{AdminRequest, AnswerPart, ContinueAnswer, MAX_PART_BYTES, RemoteAnswer, RemoteRequest},
 };
 
 impl AdminService {
@@ -38,7 +40,7 @@ impl AdminService {
             let api = Weak::clone(&api);
             let answers = Arc::clone(&answers);
             async move {
-                let response = handle(&api, request).await?;
+                let response = handle(&api, &caller.rights, request).await?;
                 Ok(answers.begin(caller.peer.instance, response).await)
             }
         });
@@ -54,17 +56,19 @@ impl AdminService {
 }
 
 /// Passes a request to the admin API, and returns its answer.
-async fn handle(api: &Weak<Api>, request: RemoteRequest) -> Result<Response<Body>, Rejection> {
+async fn handle(
+    api: &Weak<Api>,
+    rights: &Rights,
+    request: RemoteRequest,
+) -> Result<Response<Body>, Rejection> {
     let api = api.upgrade().ok_or_else(|| {
-        Rejection::new(
-            "shutting-down",
-            "the admin API of this node has ended; ask another node",
-        )
+        Explanation::new(codes::SHUTTING_DOWN, "the admin API of this node has ended")
+            .with_remedy("ask another node")
     })?;
-    match request.into_http() {
+    match request.into_http(rights) {
         Ok(request) => Ok(AdminService(api).handle(request).await),
-        Err(error) => Ok(ApiError::bad_request(
-            "bad-request",
+        Err(error) => Ok(ApiError::new(
+            codes::BAD_REQUEST,
             format!("the request is not valid HTTP: {error}"),
             "send a method, a path and headers as HTTP defines them",
         )
@@ -73,8 +77,10 @@ async fn handle(api: &Weak<Api>, request: RemoteRequest) -> Result<Response<Body
 }
 
 fn unknown_answer() -> Rejection {
-    Rejection::new(
-        "unknown-answer",
-        "the rest of this answer is no longer kept, because it was not requested in time; send the request again",
+    Explanation::new(
+        codes::UNKNOWN_ANSWER,
+        "the rest of this answer is no longer kept, because it was not requested in time",
     )
+    .with_remedy("send the request again")
+    .into()
 }

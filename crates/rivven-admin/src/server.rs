@@ -9,9 +9,11 @@ mod stream;
 use std::{future::Future, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use rivven_cluster::transport::internal::prepare_for_client;
+use rivven_types::explain;
 use tokio::{net::TcpListener, sync::watch, task::JoinSet};
 
 use self::{connection::Incoming, limits::Limits};
+
 pub(crate) use self::{
     connection::{Accepted, Connect, Connection, connection},
     open_files::FileBudget,
@@ -38,20 +40,14 @@ pub enum BindError {
     /// Other machines can reach the address, and the caller serves plain HTTP there without allowing it.
     ///
     /// Nothing was opened. Bind to loopback, or serve with TLS.
-    #[error(
-        "other machines can reach the admin address {0}, and would get plain HTTP there; use 127.0.0.1, serve it with \
-         TLS, or accept the risk with `admin.insecure: true`"
-    )]
     NotLoopback(SocketAddr),
     /// Another process listens on the address.
     ///
     /// Nothing was opened. Stop the other process or choose another port.
-    #[error("the address {0} is in use; stop the other process or choose another port")]
     InUse(SocketAddr),
     /// The operating system refused for another reason.
     ///
     /// Nothing was opened. The source names the reason.
-    #[error("cannot listen on {address}: {source}")]
     Io {
         /// Address that was to be opened.
         address: SocketAddr,
@@ -60,15 +56,14 @@ pub enum BindError {
     },
 }
 
-impl BindError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::NotLoopback(_) => "admin-not-loopback",
-            Self::InUse(_) => "port-in-use",
-            Self::Io { .. } => "bind-failed",
-        }
+explain! {
+    impl BindError -> &'static str {
+        Self::NotLoopback(address) => ADMIN_NOT_LOOPBACK(
+            "other machines can reach the admin address {address}, and would get plain HTTP there"
+        ) remedy("use 127.0.0.1, serve it with TLS, or accept the risk with `admin.insecure: true`"),
+        Self::InUse(address) => PORT_IN_USE("the address {address} is in use")
+            remedy("stop the other process or choose another port"),
+        Self::Io { address, source } => BIND_FAILED("cannot listen on {address}: {source}"),
     }
 }
 

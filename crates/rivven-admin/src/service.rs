@@ -8,7 +8,7 @@ use std::{
     io,
     path::PathBuf,
     pin::Pin,
-    sync::{Arc, atomic::AtomicBool},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -19,7 +19,7 @@ use http_body_util::{
     BodyExt as _, BodyStream, LengthLimitError, Limited, StreamBody, combinators::UnsyncBoxBody,
 };
 use hyper::{
-    Method, Request, Response, StatusCode,
+    Method, Request, Response,
     body::{Body as HttpBody, Frame},
     header::{CONNECTION, CONTENT_RANGE, HeaderValue, VARY},
     service::Service,
@@ -27,6 +27,7 @@ use hyper::{
 use rivven_cluster::{
     AnonymousAccess, Cluster, identity::Rights, monitoring::TraceContext, transport::TlsServer,
 };
+use rivven_types::codes;
 use tokio::{net::TcpListener, sync::Semaphore, time::sleep};
 
 use crate::{
@@ -40,13 +41,13 @@ use crate::{
         proof, site_check,
     },
     audit::Audited,
-    conditions::{self, Conditions},
+    conditions::{self, Conditions, Revisions},
     error::{Answer, ApiError, Body, EVENT_STREAM, JSON, has_type, without_body},
-    handlers::{Api, Input, Rules, Run, listing, snapshot::MAX_BACKUPS, watch},
+    handlers::{Api, Call, listing, snapshot::MAX_BACKUPS, watch},
     health::HealthService,
     pieces::FailIfCutOff,
     query::{bad_parameter, refuse_parameters_in},
-    routing::{self, openapi},
+    routing::{self, Found},
     server::{self, Accepted, BODY_TIMEOUT, Connect, Connection, ConnectionPolicy, FileBudget},
 };
 
@@ -101,10 +102,9 @@ impl AdminService {
             watched_maps: Default::default(),
             listings: listing::limit(),
             backups: Arc::new(Semaphore::new(MAX_BACKUPS)),
-            checks_lease_owners: AtomicBool::new(false),
+
             #[cfg(feature = "streams")]
             producers: Default::default(),
-            openapi: openapi::document,
         }))
     }
 
@@ -261,11 +261,7 @@ where
     let is_unknown_host = names_unknown_host(&request, &api.host_names)?;
     let uri = request.uri();
     let headers = request.headers();
-    // A request without a credential reaches its handler only where the setting `admin.anonymous` allows it all keys.
-    let principal = sender.as_ref().ok().and_then(|sender| sender.principal.clone());
-    let rights = principal.map_or(Rights::MEMBER, Rights::of);
-    let (rules, run) = match routing::find(request.method(), uri.path(), uri.query(), headers, rights.clone())
-    {
+    let found = match routing::find(request.method(), uri, headers) {
         Ok(found) => found,
         Err(error) => {
             // A missing credential is reported before a wrong parameter, but not to a page of an unknown host.
@@ -278,12 +274,13 @@ where
             return Err(error);
         }
     };
+    let Found { route, rules, .. } = &found;
     // A web page knows no token, so the holder of one may use any name, such as that of a load balancer.
     if is_unknown_host && rules.needs != Permission::Open && !sender.as_ref().is_ok_and(Sender::has_token) {
         return Err(host_not_allowed());
     }
     if let Some(audited) = &mut audited {
-        audited.record = rules.record.clone();
+        audited.record = Some(rules.record.clone());
     }
     let needed = (rules.needs, rules.keys.as_str());
     let sender = api.access.check(&request, sender, needed)?;
@@ -297,19 +294,19 @@ where
             connection.authenticated(&principal.name);
         }
     }
-    let caller = sender.principal.as_ref().map(|caller| caller.name.clone());
-    let caller = caller.unwrap_or_default();
+    // A request without a credential gets here only where the setting `admin.anonymous` lets it read all keys.
+    let rights = sender.principal.clone().map_or(Rights::MEMBER, Rights::of);
+    let caller = rights.name().to_owned();
     let waits = rules.waits;
     // Contenders must not use up the connections with which a holder renews or releases its lock.
     let waiting = connection.as_ref().filter(|_| waits);
     let waiting = waiting.inspect(|connection| connection.watches(caller.clone()));
     // Admission charges the answers of services, against a rate of their own.
-    let reads_keys = rules.needs.is_about_keys() && !rules.cost.is_service();
+    let reads_keys = rules.needs.is_about_keys() && !route.cost.is_service();
     let is_charged = reads_keys && sender.principal.is_some() && request.method() != Method::HEAD;
-    let varies = rules.varies;
+    let varies = route.offers_events();
     let needs = rules.needs;
-    let answering = respond(api, request, (rules, run), &rights, audited);
-    let mut answer = rights.scope(answering).await;
+    let mut answer = respond(api, request, found, rights, audited).await;
     // A long poll must not show what was written after its token has ended.
     if let Some(token) = sender
         .token
@@ -389,8 +386,8 @@ fn until(ended: impl Future<Output = ()> + Send + 'static, response: Response<Bo
 async fn respond<B>(
     api: &Arc<Api>,
     request: Request<B>,
-    (rules, run): (Rules, Run),
-    rights: &Rights,
+    Found { route, rules, run }: Found,
+    rights: Rights,
     audited: Option<&mut Audited>,
 ) -> Answer
 where
@@ -407,29 +404,37 @@ where
     };
     let _memory = api
         .admission
-        .take_request(rules.cost, body_len, admitted::deadline())
+        .take_request(&rights, route.cost, body_len, admitted::deadline())
         .await?;
+    let mut call = Call {
+        api: Arc::clone(api),
+        rights,
+        headers: Arc::new(head.headers),
+        follows: rules.follows,
+        revisions: Revisions::any(),
+        record: rules.record,
+    };
     if is_read {
-        return admitted::read(api, &head, &rules, rights, run).await;
+        return admitted::read(&call, route, &run).await;
     }
     // The fragment would replace the whole value (RFC 9110, section 14.5).
-    if head.headers.contains_key(CONTENT_RANGE) {
+    if call.headers.contains_key(CONTENT_RANGE) {
         return Err(bad_parameter(
             "Content-Range is not supported, because a value is written whole",
         ));
     }
-    let revisions = Conditions::of(&head.headers)?.revisions();
-    if !rules.changes_key {
-        conditions::refuse_unless_met(&revisions)?;
+    call.revisions = Conditions::of(&call.headers)?.revisions();
+    if !route.changes_key() {
+        conditions::refuse_unless_met(&call.revisions)?;
     }
     let mut body = read_body(body).await?;
-    if !rules.takes_body {
+    if !route.takes_body {
         refuse_parameters_in(&std::mem::take(&mut body))?;
     }
     if let Some(audited) = audited {
         audited.take_body(&body, &api.cluster);
     }
-    admitted::write(api, rules.cost, run, Input { body, revisions }).await
+    admitted::write(&call, route.cost, &run, body).await
 }
 
 /// Reads the whole body, within the limits of size and time.
@@ -442,14 +447,13 @@ where
     match tokio::time::timeout(BODY_TIMEOUT, body).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(ApiError::too_large(MAX_BODY_BYTES)),
-        Ok(Err(error)) => Err(ApiError::bad_request(
-            "body-not-read",
+        Ok(Err(error)) => Err(ApiError::new(
+            codes::BODY_NOT_READ,
             format!("the request body is incomplete: {error}"),
             "send the request again",
         )),
         Err(_) => Err(ApiError::new(
-            StatusCode::REQUEST_TIMEOUT,
-            "body-too-slow",
+            codes::BODY_TOO_SLOW,
             format!("the request body did not arrive within {BODY_TIMEOUT:?}"),
             "send the request again",
         )),

@@ -9,12 +9,13 @@ use std::{
 use futures_util::future::BoxFuture;
 use hyper::{Request, Response, StatusCode, body::Incoming, service::Service};
 use rivven_cluster::{Check, transport::TlsServer};
+use rivven_types::codes;
 use tokio::net::TcpListener;
 
 use crate::{
     AdminService, HealthService, MetricsRecorder,
-    error::{ApiError, Body, plain},
-    health::{HealthRoute, PROMETHEUS, checks},
+    error::{ApiError, Body, PROMETHEUS, plain},
+    health::{HealthRoute, checks},
     server::{self, Accepted, Connect, ConnectionPolicy},
 };
 
@@ -99,9 +100,8 @@ impl Startup {
                 let counted = metrics.as_ref().map(MetricsRecorder::render);
                 plain(StatusCode::OK, PROMETHEUS, counted.unwrap_or_default())
             }
-            Err(error) if is_admin && error.status == StatusCode::NOT_FOUND => ApiError::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "node-starting",
+            Err(error) if is_admin && error.explanation.code == codes::UNKNOWN_PATH => ApiError::new(
+                codes::NODE_STARTING,
                 check(false).detail,
                 "wait until /readyz passes and repeat, or ask another node",
             )

@@ -16,8 +16,8 @@ use cluster_rig::Rig;
 use http_body_util::{BodyExt as _, Full};
 use hyper::{Method, Request, StatusCode, header};
 use rivven_admin::{
-    APPLIED_INDEX_HEADER, AdminOptions, AdminService, AdminToken, ErrorBody, GossipKeysBody, HealthService,
-    ListingBody, MAX_BODY_BYTES, MetricsRecorder, SessionBody, TOKEN_BYTES,
+    AdminOptions, AdminService, AdminToken, HealthService, MetricsRecorder, TOKEN_BYTES,
+    internal::{APPLIED_INDEX_HEADER, ErrorBody, GossipKeysBody, ListingBody, MAX_BODY_BYTES, SessionBody},
 };
 use rivven_cluster::{AnonymousAccess, Cluster, ClusterConfig};
 use serde::de::DeserializeOwned;
@@ -55,10 +55,7 @@ struct Answer {
 impl Api {
     /// Starts a cluster and its API, with open reads. Only one test may pass a recorder, because a process has only one.
     async fn start(metrics: Option<MetricsRecorder>) -> Self {
-        Self::start_with(metrics, |config| {
-            config.api_access.anonymous = AnonymousAccess::Read
-        })
-        .await
+        Self::start_with(metrics, |config| config.admin.anonymous = AnonymousAccess::Read).await
     }
 
     async fn start_with(metrics: Option<MetricsRecorder>, configure: fn(&mut ClusterConfig)) -> Self {

@@ -19,7 +19,7 @@ use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, Share
 use rivven_admin::{AdminToken, HealthService, TOKEN_BYTES};
 use rivven_cluster::{
     configuration::AuditTarget,
-    identity::{Access, AccessRole, KeyGrant, Principal, Role},
+    identity::{Access, AccessRole, KeyGrant, Principal, Rights, Role},
     transport::{self, CallCtx, methods},
 };
 use tokio::{
@@ -224,10 +224,12 @@ async fn a_declared_method_serves_a_client_only_what_its_grant_covers() {
             role: Some(Role::Client),
             deadline: CallCtx::timeout(Duration::from_secs(5)).deadline,
             trace: None,
+            rights: Rights::of(Arc::clone(&client)),
         };
         let body = postcard::to_vec(name).unwrap().into();
-        let answer = router.dispatch(caller, <pictures::Picture as transport::Method>::ID, body);
-        Arc::clone(&client).scope(answer).await
+        router
+            .dispatch(caller, <pictures::Picture as transport::Method>::ID, body)
+            .await
     };
     assert!(ask("cat").await.unwrap().ends_with(b"cat"));
     assert_eq!(ask("dog").await.unwrap_err().code, "not-granted");

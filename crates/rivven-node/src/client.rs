@@ -1,13 +1,11 @@
 //! Client of the admin API, over HTTP or QUIC: typed answers, and errors that tell whether a change may have happened.
 
 mod choice;
-mod credentials;
 mod error;
 mod exchange;
 mod http;
-mod member;
+mod keys;
 mod quic;
-mod requests;
 mod sent_token;
 mod snapshot;
 mod token;
@@ -15,23 +13,24 @@ mod token;
 use std::{fmt, net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
-use hyper::{Method, header::ACCEPT};
-use rivven_admin::internal::Endpoint;
+use hyper::{Method, StatusCode, header::ACCEPT};
 use rivven_cluster::ClientConfig;
 use rivven_transport::TlsClient;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 pub use error::ClientError;
 pub use http::MakeSocket;
 pub(crate) use http::Mount;
-pub(crate) use member::percent_encoded;
-pub use member::{MemberAction, MemberAsk};
+pub use keys::Found;
+pub use rivven_admin::internal::{
+    ChangeOptions, Encoded, Json, Operation, Paging, PlanQuery, ReadLevel, ops,
+};
 pub use snapshot::SnapshotStream;
 pub(crate) use token::may_name_token;
 
 use self::{
-    exchange::{Answer, Ask, encode},
+    exchange::{Answer, Ask},
     http::{HttpBody, HttpServer},
     quic::{QuicBody, QuicServer},
     sent_token::Token,
@@ -39,26 +38,6 @@ use self::{
 
 /// Default time limit of a request.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Consistency of a read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadLevel {
-    /// Includes every write that was acknowledged before the read.
-    Linearizable,
-    /// Returns the data that the asked node has applied, which may be behind.
-    Stale,
-}
-
-/// Value of a key, and the write that set it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
-    /// The value.
-    pub value: Bytes,
-    /// Revision of the write that set the value.
-    pub revision: u64,
-    /// Log index that the answering node has applied.
-    pub applied_index: u64,
-}
 
 /// Client of the admin API.
 ///
@@ -199,6 +178,39 @@ impl AdminClient {
         }
     }
 
+    /// Sends one of the requests in [`ops`], and returns its answer. The time limit of the client must exceed the
+    /// `wait_ms` of a request.
+    pub async fn send<O>(&mut self, request: O) -> Result<O::Answer, ClientError>
+    where
+        O: Operation<Answer: DeserializeOwned>,
+    {
+        self.send_as(request).await
+    }
+
+    /// Like [`Self::send`], and reads the answer as an `A`, such as a page of it or the plan of a change.
+    pub async fn send_as<A: DeserializeOwned>(&mut self, request: impl Operation) -> Result<A, ClientError> {
+        let body = self.send_raw(request).await?;
+        serde_json::from_slice(&body).map_err(|error| self.not_understood(error))
+    }
+
+    /// Like [`Self::send`], and returns the bytes of the answer.
+    pub async fn send_raw(&mut self, request: impl Operation) -> Result<Bytes, ClientError> {
+        let request = request.encode();
+        Ok(self.request(request).await?.body)
+    }
+
+    /// Returns `true` if the node reports that it is ready to serve. A node that is not ready is no error.
+    pub async fn is_ready(&mut self) -> Result<bool, ClientError> {
+        let (status, _) = self.text(&ops::Readyz.encode().target).await?;
+        Ok(status.is_success())
+    }
+
+    /// Text at `path`, whatever its status.
+    pub async fn text(&mut self, path: &str) -> Result<(StatusCode, String), ClientError> {
+        let answer = self.exchange(Method::GET, path, Bytes::new()).await?;
+        Ok((answer.status, String::from_utf8_lossy(&answer.body).into_owned()))
+    }
+
     /// Starts to receive server-sent events from `path`, such as `/v1/status` or `/v1/watch?prefix=a`. The client's
     /// time limit covers the wait for the head of the answer.
     pub async fn events(&self, path: &str) -> Result<AnswerStream, ClientError> {
@@ -232,28 +244,11 @@ impl AdminClient {
         Err(self.refused(&answer))
     }
 
-    /// Sends a request without a body to a declared endpoint, and returns its answer.
-    pub(crate) async fn call<A: DeserializeOwned>(
-        &mut self,
-        endpoint: Endpoint<A>,
-    ) -> Result<A, ClientError> {
-        let answer = self.request(endpoint, Bytes::new()).await?;
-        self.decode(&answer)
-    }
-
-    /// Like [`Self::call`], for an endpoint that takes a JSON body.
-    pub(crate) async fn call_with<A: DeserializeOwned, Q: Serialize>(
-        &mut self,
-        endpoint: Endpoint<A, Q>,
-        body: &Q,
-    ) -> Result<A, ClientError> {
-        let answer = self.request(endpoint, encode(body)).await?;
-        self.decode(&answer)
-    }
-
     /// Sends a request like [`Self::exchange`], and returns an error for every status that is not a success.
-    async fn request<A, Q>(&mut self, endpoint: Endpoint<A, Q>, body: Bytes) -> Result<Answer, ClientError> {
-        let answer = self.exchange(endpoint.method, &endpoint.target, body).await?;
+    async fn request<A>(&mut self, request: Encoded<A>) -> Result<Answer, ClientError> {
+        let answer = self
+            .exchange(request.method, &request.target, request.body)
+            .await?;
         if answer.status.is_success() {
             Ok(answer)
         } else {
@@ -285,10 +280,6 @@ impl AdminClient {
             Server::Http(server) => server.exchange(ask, deadline).await,
             Server::Quic(server) => server.exchange(ask, deadline).await,
         }
-    }
-
-    fn decode<A: DeserializeOwned>(&self, answer: &Answer) -> Result<A, ClientError> {
-        serde_json::from_slice(&answer.body).map_err(|error| self.not_understood(error))
     }
 
     fn refused(&self, answer: &Answer) -> ClientError {

@@ -66,7 +66,7 @@ impl AdminToken {
                 return Ok(token);
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            // A previous release left an empty file if the disk was full.
+            // A full disk can leave an empty file.
             Err(_) if std::fs::metadata(path)?.len() == 0 => {
                 tracing::warn!(
                     file = %path.display(),

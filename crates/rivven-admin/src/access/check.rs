@@ -7,7 +7,7 @@ use std::{
 };
 
 use hyper::{
-    HeaderMap, Request, StatusCode,
+    HeaderMap, Request,
     header::{AUTHORIZATION, HeaderName, HeaderValue, WWW_AUTHENTICATE},
 };
 use rivven_cluster::{
@@ -15,6 +15,7 @@ use rivven_cluster::{
     access::PresentedToken,
     identity::{Access, ApiSecret, Principal, Rights},
 };
+use rivven_types::codes;
 use tokio::time::{Instant, sleep};
 
 use super::{admin_token::AdminToken, permission::Permission};
@@ -32,11 +33,20 @@ const NEW_TOKEN_TIME: Duration = Duration::from_millis(500);
 /// Interval at which an unknown token is looked up again.
 const NEW_TOKEN_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Extension of a request that came over QUIC, from the current [`Principal`].
+/// Extension of a request that came over QUIC, with the holder of its certificate.
 ///
 /// Only this crate can create it, so no HTTP request has it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct OverQuic;
+#[derive(Clone, Debug)]
+pub(crate) struct OverQuic(pub(crate) Option<Arc<Principal>>);
+
+/// Holder of the certificate with which `request` was sent.
+pub(crate) fn certified<B>(request: &Request<B>) -> Option<Arc<Principal>> {
+    let extensions = request.extensions();
+    match extensions.get::<OverQuic>() {
+        Some(OverQuic(holder)) => holder.clone(),
+        None => extensions.get::<Connection>()?.principal(),
+    }
+}
 
 /// Sender of a request that may be served.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -156,7 +166,7 @@ impl AccessCheck {
         };
         let presented = request.headers().get(AUTHORIZATION);
         let Some(presented) = presented.and_then(|value| bearer(value.as_bytes())) else {
-            let principal = Some(Principal::current().ok_or(Invalid::Missing)?);
+            let principal = Some(certified(request).ok_or(Invalid::Missing)?);
             return Ok(Sender {
                 principal,
                 token: None,
@@ -213,19 +223,19 @@ impl AccessCheck {
         let role = needed.role();
         let (code, message, challenge) = match invalid {
             Invalid::Missing => (
-                "token-missing",
+                codes::TOKEN_MISSING,
                 format!("this request needs a token with the role {role}, or the node's admin token"),
                 r#"Bearer realm="rivven-node""#,
             ),
             Invalid::Unknown | Invalid::Revoked(_) => (
-                "wrong-token",
+                codes::WRONG_TOKEN,
                 "the token is neither the one of this node nor a valid one of the cluster; it may have been \
                  revoked"
                     .to_owned(),
                 r#"Bearer realm="rivven-node", error="invalid_token""#,
             ),
             Invalid::Expired(name) => (
-                "token-expired",
+                codes::TOKEN_EXPIRED,
                 format!("the token `{name}` has expired"),
                 r#"Bearer realm="rivven-node", error="invalid_token""#,
             ),
@@ -238,8 +248,8 @@ impl AccessCheck {
             "send `Authorization: Bearer <token>` with the text of {kept}, or with a token that `rivven-node token create \
              NAME --role {role}` prints"
         );
-        let refusal = ApiError::new(StatusCode::UNAUTHORIZED, code, message, remedy)
-            .with(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+        let refusal =
+            ApiError::new(code, message, remedy).with(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
         // A path with a line break is not a valid header value, and is left out.
         let file = self.file.get().map(|path| path.as_os_str().as_encoded_bytes());
         match file.map(HeaderValue::from_bytes) {
@@ -304,17 +314,17 @@ fn forbidden(needed: Permission, sender: &Principal, keys: &str) -> ApiError {
     let needed = needed.role();
     let (code, message, remedy) = match flag {
         Some(flag) => (
-            "key-not-granted",
+            codes::KEY_NOT_GRANTED,
             format!("{name} ({access}) may not {flag} {keys}"),
             format!("use {create} --role {role} --{flag} PREFIX` creates"),
         ),
         None => (
-            "role-not-allowed",
+            codes::ROLE_NOT_ALLOWED,
             format!("{name} has the role {role}, and this request needs the role {needed}"),
             format!("use {create} --role {needed}` creates"),
         ),
     };
-    ApiError::new(StatusCode::FORBIDDEN, code, message, remedy)
+    ApiError::new(code, message, remedy)
 }
 
 /// Token after the scheme `Bearer`, which is case-insensitive (RFC 9110, section 11.1).

@@ -3,8 +3,9 @@
 //! A *founding* is the creation of a cluster, and has a unique id. In a response, the header holds the founding id of
 //! the answering node. In a request, the header holds the founding id that the caller expects.
 
-use hyper::{HeaderMap, Response, StatusCode, header::HeaderValue};
+use hyper::{HeaderMap, Response, header::HeaderValue};
 use rivven_cluster::Cluster;
+use rivven_types::codes;
 
 use crate::error::{ApiError, Body};
 
@@ -31,25 +32,20 @@ pub(crate) fn check(cluster: &Cluster, headers: &HeaderMap) -> Result<(), ApiErr
         let Some(expected) = value.to_str().ok().and_then(|text| text.parse().ok()) else {
             let message = format!("the header {NAME} is no UUID");
             let remedy = "send the value of an earlier answer";
-            return Err(ApiError::bad_request("bad-parameter", message, remedy));
+            return Err(ApiError::new(codes::BAD_PARAMETER, message, remedy));
         };
         let foundings = cluster.foundings();
-        let (status, code, own) = match foundings.first() {
+        let (code, own) = match foundings.first() {
             _ if foundings.contains(&expected) => continue,
             Some(own) => (
-                StatusCode::CONFLICT,
-                "other-founding",
+                codes::OTHER_FOUNDING,
                 format!("belongs to another cluster, with founding {own}"),
             ),
-            None => (
-                StatusCode::SERVICE_UNAVAILABLE,
-                "not-ready",
-                "belongs to no cluster yet".to_owned(),
-            ),
+            None => (codes::NOT_READY, "belongs to no cluster yet".to_owned()),
         };
         let message = format!("the request expects founding {expected}, and this node {own}");
         let remedy = "ask another node; to use a new cluster, forget the revisions, leases and tokens of the earlier one";
-        return Err(ApiError::new(status, code, message, remedy));
+        return Err(ApiError::new(code, message, remedy));
     }
     Ok(())
 }

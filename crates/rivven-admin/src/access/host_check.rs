@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use hyper::{Request, StatusCode, Version, header::HOST, http::uri::Authority};
+use hyper::{Request, Version, header::HOST, http::uri::Authority};
+use rivven_types::codes;
 
 use super::check::OverQuic;
 use crate::{error::ApiError, server::Connection};
@@ -34,8 +35,8 @@ pub(crate) fn names_unknown_host<B>(request: &Request<B>, allowed: &[String]) ->
             if request.version() == Version::HTTP_11
                 || (target.is_none() && request.version() > Version::HTTP_11) =>
         {
-            return Err(ApiError::bad_request(
-                "host-missing",
+            return Err(ApiError::new(
+                codes::HOST_MISSING,
                 "the request has no Host header",
                 "send the address of this server as Host",
             ));
@@ -50,16 +51,15 @@ pub(crate) fn names_unknown_host<B>(request: &Request<B>, allowed: &[String]) ->
 
 pub(crate) fn host_not_allowed() -> ApiError {
     ApiError::new(
-        StatusCode::FORBIDDEN,
-        "host-not-allowed",
+        codes::HOST_NOT_ALLOWED,
         "the request has no valid token, and names a host that is not configured for this server",
         "send a valid token, or use an IP address, localhost, or the host name in the node's advertise_address",
     )
 }
 
 fn bad_host(message: &str) -> ApiError {
-    ApiError::bad_request(
-        "bad-host",
+    ApiError::new(
+        codes::BAD_HOST,
         message,
         "send the address of this server as Host, once",
     )
@@ -89,7 +89,7 @@ mod tests {
                 Ok(true) => Err(host_not_allowed()),
                 other => other.map(drop),
             };
-            let code = checked.map_err(|error| error.body.code);
+            let code = checked.map_err(|error| error.body().code);
             assert_eq!(code, expected.map_err(str::to_owned), "{target} {hosts:?}");
         };
         let ours = [

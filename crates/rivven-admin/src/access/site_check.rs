@@ -1,9 +1,10 @@
 //! Check of requests that a browser sends with a client certificate.
 
 use hyper::{
-    HeaderMap, StatusCode,
+    HeaderMap,
     header::{AUTHORIZATION, HOST, HeaderName, ORIGIN},
 };
+use rivven_types::codes;
 
 use crate::{error::ApiError, server::Connection};
 
@@ -16,8 +17,7 @@ pub(crate) fn check_site(connection: &Connection, headers: &HeaderMap) -> Result
     let by_certificate = connection.peer().is_some() && !headers.contains_key(AUTHORIZATION);
     if by_certificate && is_cross_site(headers) {
         return Err(ApiError::new(
-            StatusCode::FORBIDDEN,
-            "cross-site-request",
+            codes::CROSS_SITE_REQUEST,
             "a page of another site made the browser send this request",
             "open the page of this node, or use a program other than a browser",
         ));

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::ErrorBody;
+use crate::error::ErrorBody;
 
 /// Answer of `GET /v1/authorities`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -45,8 +45,7 @@ pub struct RevocationBody {
     pub at_s: u64,
     /// Reason that the operator gave.
     pub reason: String,
-    /// Time until which one of its certificates could be valid or renewed, in seconds since 1 January 1970. Missing if
-    /// the answering node runs an earlier release.
+    /// Time until which one of its certificates could be valid or renewed, in seconds since 1 January 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub needed_until_s: Option<u64>,
     /// Whether this time has passed by the clock of the answering node, so that the revocation can be deleted.

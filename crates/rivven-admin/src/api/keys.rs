@@ -72,7 +72,6 @@ impl ChangesBody {
 
 /// Answer of `GET /v1/changes`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PolledChangesBody {
     /// Parameter `from_revision` of the next request. It also advances while only other keys change.
     pub next_revision: u64,

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 /// Answer of a change of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LeaseIdBody {
     /// Id of the lease, for the parameter `lease`.
     pub lease: u64,
@@ -12,7 +11,6 @@ pub struct LeaseIdBody {
 
 /// Answer of `GET /v1/leases/{id}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LeaseStateBody {
     /// Id of the lease.
     pub lease: u64,
@@ -24,7 +22,6 @@ pub struct LeaseStateBody {
 
 /// Answer of `POST /v1/locks/{name}` and `POST /v1/elections/{name}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ContenderBody {
     /// Key of the caller in the queue. It exists until the caller releases it, or its lease ends.
     pub key: String,
@@ -34,7 +31,6 @@ pub struct ContenderBody {
 
 /// Answer of `GET /v1/locks/{name}` and `GET /v1/elections/{name}`, and the event `leader`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LockHolderBody {
     /// Fencing token of the holder; `null` if there is none.
     pub token: Option<u64>,

@@ -1,6 +1,5 @@
 //! Bodies about the members of the cluster and their votes.
 
-use rivven_cluster::membership::DEFAULT_PRIORITY;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -52,13 +51,8 @@ pub struct MembershipMemberBody {
     pub lag: Option<u64>,
     /// True if the member is being removed permanently.
     pub leaving: bool,
-    /// Priority for leadership. [`DEFAULT_PRIORITY`] is normal, and the default for an answer of an older node.
-    #[serde(default = "default_priority")]
+    /// Priority for leadership. [`DEFAULT_PRIORITY`](rivven_cluster::membership::DEFAULT_PRIORITY) is normal.
     pub priority: u16,
-}
-
-const fn default_priority() -> u16 {
-    DEFAULT_PRIORITY
 }
 
 /// State of a quorum.
@@ -124,18 +118,4 @@ pub struct MemberChangedBody {
     pub finished: bool,
     /// Conditions that block further steps.
     pub waits: Vec<MemberWaitBody>,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_member_whose_priority_is_not_said_leads_as_much_as_any() {
-        let said = serde_json::json!({
-            "node_id": 1, "standing": "voter", "role": "auto", "lives": true, "silent_ms": 0, "leaving": false,
-        });
-        let member: MembershipMemberBody = serde_json::from_value(said).unwrap();
-        assert_eq!(member.priority, DEFAULT_PRIORITY);
-    }
 }

@@ -1,20 +1,10 @@
 //! Plans and progress of rebalances.
-//!
-//! `ProgressBody` and `SizedPlanBody` add sizes to `RebalanceBody` and `PlanBody`, which cannot get new fields. In the
-//! generated API schema, `ProgressBody` is named `RebalanceBody`, and `SizedPlanBody` is named `PlanBody`.
 
 use rivven_cluster::{
     NodeId,
     partition::{NodeProgress, PlanSizes},
 };
 use serde::{Deserialize, Serialize};
-
-/// Answer of `GET /v1/rebalance`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RebalanceBody {
-    /// Running rebalance; `null` if there is none.
-    pub rebalance: Option<RebalanceStateBody>,
-}
 
 /// Progress of a rebalance. Each move in the counts is the move of one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,11 +26,9 @@ pub struct RebalanceStateBody {
     pub dropped: u32,
 }
 
-/// Answer of `GET /v1/rebalance`: a [`RebalanceBody`], extended with progress in bytes.
+/// Answer of `GET /v1/rebalance`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename = "RebalanceBody")]
-#[non_exhaustive]
-pub struct ProgressBody {
+pub struct RebalanceBody {
     /// Running rebalance; `null` if there is none.
     pub rebalance: Option<RebalanceStateBody>,
     /// Progress of each node that reports sizes. Counts all replicas that are being copied to the node, including those
@@ -55,7 +43,6 @@ pub struct ProgressBody {
 /// Node for which a rebalance is waiting. Either a replica must be copied to this node, or a partition has no leader
 /// and this node holds its last in-sync replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AwaitedNodeBody {
     /// Id of the node.
     pub node: NodeId,
@@ -65,57 +52,37 @@ pub struct AwaitedNodeBody {
     pub moves: u64,
 }
 
-/// Defines a struct with the fields that all plan bodies share, followed by further fields. A macro is used because the
-/// generated API schema cannot describe a flattened field.
-macro_rules! plan_body {
-    ($(#[$attribute:meta])* pub struct $name:ident { $($further:tt)* }) => {
-        #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-        #[serde(rename = "PlanBody")]
-        $(#[$attribute])*
-        pub struct $name {
-            /// Id of the started rebalance; missing for a plan that was not started, or if there is nothing to move.
-            #[serde(default, skip_serializing_if = "Option::is_none")]
-            pub id: Option<u64>,
-            /// Version (generation) of the partition assignments from which the plan was computed.
-            pub against: u64,
-            /// Number of partitions whose replicas or preferred leader change.
-            pub partitions: u64,
-            /// Number of replicas that are copied.
-            pub replica_moves: u64,
-            /// Fewest replicas that any plan must copy to spread the replicas as this plan does.
-            pub lower_bound: u64,
-            /// Number of planned copies (`replica_moves`) divided by the minimum number (`lower_bound`).
-            pub ratio: f64,
-            /// Partitions whose preferred leader changes.
-            pub leader_moves: u64,
-            /// Replicas that should move, but cannot.
-            pub stuck: u64,
-            /// Highest number of replicas on one node, divided by the mean of all nodes. The two values are before and
-            /// after the plan.
-            pub replicas_max_over_mean: (f64, f64),
-            /// Highest number of preferred leaders on one node, divided by the mean of all nodes. The two values are
-            /// before and after the plan.
-            pub leaders_max_over_mean: (f64, f64),
-            $($further)*
-        }
-    };
-}
-
-plan_body! {
-    /// Answer of `GET /v1/rebalance/plan` and `POST /v1/rebalance`. The `POST` returns the plan that it has started.
-    pub struct PlanBody {}
-}
-
-plan_body! {
-    /// Answer of `GET /v1/rebalance/plan` and `POST /v1/rebalance`: a [`PlanBody`], extended with sizes in bytes.
-    #[non_exhaustive]
-    pub struct SizedPlanBody {
-        /// Bytes that the plan copies, and the time that this takes; missing if no node reports sizes.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub sizes: Option<PlanSizes>,
-        /// Id of an earlier rebalance that is still running. This plan starts from the placement that the earlier
-        /// rebalance will produce.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub under_way: Option<u64>,
-    }
+/// Answer of `GET /v1/rebalance/plan` and `POST /v1/rebalance`. The `POST` returns the plan that it has started.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PlanBody {
+    /// Id of the started rebalance; missing for a plan that was not started, or if there is nothing to move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
+    /// Version (generation) of the partition assignments from which the plan was computed.
+    pub against: u64,
+    /// Number of partitions whose replicas or preferred leader change.
+    pub partitions: u64,
+    /// Number of replicas that are copied.
+    pub replica_moves: u64,
+    /// Fewest replicas that any plan must copy to spread the replicas as this plan does.
+    pub lower_bound: u64,
+    /// Number of planned copies (`replica_moves`) divided by the minimum number (`lower_bound`).
+    pub ratio: f64,
+    /// Partitions whose preferred leader changes.
+    pub leader_moves: u64,
+    /// Replicas that should move, but cannot.
+    pub stuck: u64,
+    /// Highest number of replicas on one node, divided by the mean of all nodes. The two values are before and
+    /// after the plan.
+    pub replicas_max_over_mean: (f64, f64),
+    /// Highest number of preferred leaders on one node, divided by the mean of all nodes. The two values are
+    /// before and after the plan.
+    pub leaders_max_over_mean: (f64, f64),
+    /// Bytes that the plan copies, and the time that this takes; missing if no node reports sizes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sizes: Option<PlanSizes>,
+    /// Id of an earlier rebalance that is still running. This plan starts from the placement that the earlier
+    /// rebalance will produce.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub under_way: Option<u64>,
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Answer of `GET /v1/quotas`: what clients use of the cluster, and what they may use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotasBody {
-    /// Whether quotas apply. They need level 4 of the feature `rivven`.
+    /// Whether quotas apply, which they always do.
     pub in_force: bool,
     /// Quota of each client.
     pub client_quota: ResourcesBody,

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 /// Answer of `POST` and `DELETE /v1/states/{name}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ChangedStateBody {
     /// Name of the state.
     pub name: String,
@@ -12,7 +11,6 @@ pub struct ChangedStateBody {
 
 /// Answer of `GET /v1/states/{name}/query` and `POST /v1/states/{name}/commands`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StateAnswerBody {
     /// For a command, its index. For a query, the index of the last command that the reply reflects.
     pub index: u64,

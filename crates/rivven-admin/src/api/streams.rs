@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 /// An append ignores `topic`, `offset`, `epoch` and `time_ms`, so a record that was read can be appended as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct RecordBody {
     /// Name of the topic. Set only in the output of `rivven-node consume`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -51,7 +50,6 @@ pub struct RecordBody {
 /// Header of a record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct HeaderBody {
     /// Name.
     pub name: String,
@@ -149,7 +147,6 @@ fn decode(field: &str, text: Option<String>, base64: Option<String>) -> Result<O
 /// Request of `POST /v1/records/{topic}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct AppendBody {
     /// Records to append. Records for the same partition are stored together and in order.
     pub records: Vec<RecordBody>,
@@ -157,7 +154,6 @@ pub struct AppendBody {
 
 /// Answer of `POST /v1/records/{topic}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AppendedBody {
     /// Partition and offset of each record, in the order of the request.
     pub records: Vec<PlaceBody>,
@@ -165,7 +161,6 @@ pub struct AppendedBody {
 
 /// Partition and offset of a record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PlaceBody {
     /// Number of the partition.
     pub partition: u32,
@@ -175,7 +170,6 @@ pub struct PlaceBody {
 
 /// Answer of `GET /v1/records/{topic}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RecordsBody {
     /// Records, in order. Empty at the end of the partition.
     pub records: Vec<RecordBody>,
@@ -192,7 +186,6 @@ pub struct RecordsBody {
 
 /// Answer of `DELETE /v1/records/{topic}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DeletedRecordsBody {
     /// Offset of the oldest record that is left.
     pub start: u64,
@@ -200,7 +193,6 @@ pub struct DeletedRecordsBody {
 
 /// Answer of `GET /v1/offsets/{topic}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TopicOffsetsBody {
     /// Name of the topic.
     pub topic: String,
@@ -223,7 +215,6 @@ pub struct TopicOffsetsBody {
 
 /// Offsets, size and lag of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PartitionOffsetsBody {
     /// Number of the partition.
     pub partition: u32,
@@ -250,7 +241,6 @@ pub struct PartitionOffsetsBody {
 
 /// Progress of a consumer group in one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TopicGroupBody {
     /// Name of the group.
     pub name: String,
@@ -263,7 +253,6 @@ pub struct TopicGroupBody {
 
 /// Answer of `GET /v1/groups`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct GroupsBody {
     /// Groups that have members or offsets, sorted by name.
     pub groups: Vec<GroupSummaryBody>,
@@ -271,7 +260,6 @@ pub struct GroupsBody {
 
 /// Consumer group in a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct GroupSummaryBody {
     /// Name of the group.
     pub name: String,
@@ -289,7 +277,6 @@ pub struct GroupSummaryBody {
 
 /// Answer of `GET /v1/groups/{name}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct GroupBody {
     /// Name of the group.
     pub name: String,
@@ -305,14 +292,13 @@ pub struct GroupBody {
     /// `lag`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_topics: Vec<String>,
-    /// Host, certificate and state of each of the `members`. Empty if the answering node runs release 0.1.3 or earlier.
+    /// Host, certificate and state of each of the `members`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub member_details: Vec<GroupMemberBody>,
 }
 
 /// Member of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct GroupMemberBody {
     /// Name of the member.
     pub name: String,
@@ -329,7 +315,6 @@ pub struct GroupMemberBody {
 
 /// Answer of `DELETE /v1/group-members/{name}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct EvictedBody {
     /// Name of the member.
     pub member: String,
@@ -340,7 +325,6 @@ pub struct EvictedBody {
 
 /// Progress of a group in one partition or shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct GroupPartitionBody {
     /// Name of the topic; `None` for a shard.
     pub topic: Option<String>,
@@ -361,7 +345,6 @@ pub struct GroupPartitionBody {
 
 /// Answer of `POST /v1/groups/{name}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ResetBody {
     /// Former and new offset of each partition.
     pub partitions: Vec<ResetPartitionBody>,
@@ -371,7 +354,6 @@ pub struct ResetBody {
 
 /// Change of one offset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ResetPartitionBody {
     /// Name of the topic.
     pub topic: String,
@@ -385,7 +367,6 @@ pub struct ResetPartitionBody {
 
 /// Answer of `DELETE /v1/groups/{name}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DeletedGroupBody {
     /// Name of the group.
     pub name: String,
@@ -393,7 +374,6 @@ pub struct DeletedGroupBody {
 
 /// Answer of `DELETE /v1/groups`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DeletedGroupsBody {
     /// Groups that were deleted. If the request names a `topic`, this field lists the groups whose offsets in that
     /// topic were deleted.

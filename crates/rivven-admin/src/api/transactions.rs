@@ -9,7 +9,6 @@ use super::keys::KeyBody;
 /// Each list has at most as many entries as the setting `transaction-operations` allows, by default 128.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct TxnBody {
     /// Conditions.
     pub compare: Vec<TxnCompareBody>,
@@ -22,7 +21,6 @@ pub struct TxnBody {
 /// Condition on exactly one property of a key. A missing key has no value, and its numbers are 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct TxnCompareBody {
     /// The key.
     pub key: String,
@@ -45,7 +43,6 @@ pub struct TxnCompareBody {
 /// Relation of a key's property to a given one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum TxnRelation {
     /// The property equals the given one.
     Equal,
@@ -60,7 +57,6 @@ pub enum TxnRelation {
 /// Operation of a transaction: exactly one of the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct TxnOperationBody {
     /// Writes a key.
     pub put: Option<TxnPutBody>,
@@ -73,7 +69,6 @@ pub struct TxnOperationBody {
 /// Write of a key, with exactly one of `value` and `value_base64`, and at most one of `lease` and `ttl_ms`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct TxnPutBody {
     /// The key.
     pub key: String,
@@ -90,7 +85,6 @@ pub struct TxnPutBody {
 /// Deletion, with exactly one of `key` and `prefix`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct TxnDeleteBody {
     /// Single key.
     pub key: Option<String>,
@@ -101,7 +95,6 @@ pub struct TxnDeleteBody {
 /// Read, with exactly one of `key` and `prefix`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct TxnGetBody {
     /// Single key.
     pub key: Option<String>,
@@ -113,7 +106,6 @@ pub struct TxnGetBody {
 
 /// Answer of `POST /v1/txn`. Its changes are durable on a quorum.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TxnDoneBody {
     /// Revision of the changes, or the current one if there were none.
     pub revision: u64,
@@ -125,7 +117,6 @@ pub struct TxnDoneBody {
 
 /// Result of an operation. Fields that do not apply to it are missing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TxnResultBody {
     /// Lease of the written key.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -143,7 +134,6 @@ pub struct TxnResultBody {
 
 /// Answer of `DELETE /v1/kv`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DeletedKeysBody {
     /// Revision of the deletion, or the current one if there was no such key.
     pub revision: u64,

@@ -8,14 +8,16 @@ use rivven_cluster::{
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{
-    Params, Prepared, caller,
+    Call,
     map_memory::MapMemory,
+    operation::operation,
+    paging::Paging,
     partitions::{self, partitions_after},
-    respond,
     watch::{self, KEEP_ALIVE, NextText},
 };
 use crate::{
     api::{AssignmentEventBody, AssignmentsBody, PartitionBody},
+    error::{Answer, ErrorBody},
     pieces::{Pieces, Writer},
 };
 
@@ -26,35 +28,56 @@ const PART: usize = 256;
 /// snapshot, which needs no list.
 const MAX_CHANGES: usize = 4_096;
 
-/// Lists all assignments, or follows them for a client that requests server-sent events.
-pub(crate) fn all(params: &mut Params<'_>) -> Prepared<AssignmentsBody> {
-    match watch::is_requested(params) {
-        true => follow(None),
-        false => partitions::assignments(params),
+operation! {
+    /// Read or follow the replicas and leaders of all partitions.
+    Assignments {
+        /// Page, in order of topics and partitions, such as `orders/3`.
+        paging: Paging<String>,
+    }
+    GET "/v1/assignments" -> AssignmentsBody as EVENT_STREAM[AssignmentEventBody, ErrorBody];
+    tag: Topics, needs: View, cost: CORE_READ, etag: PartitionMap;
+    respond: all
+}
+
+async fn all(Assignments { paging }: Assignments, call: Call) -> Answer {
+    match call.follows {
+        true => follow(&call, None),
+        false => partitions::assignments(paging, call).await,
     }
 }
 
-/// Like [`all`], for one topic. A watch does not need it to exist.
-pub(crate) fn of_topic(params: &mut Params<'_>) -> Prepared<AssignmentsBody> {
-    match watch::is_requested(params) {
-        true => follow(Some(params.name()?)),
-        false => partitions::topic(params),
+operation! {
+    /// Read or follow the replicas and leaders of one topic.
+    Topic {
+        /// Name of the topic.
+        name: String,
+        /// Page, in order of partitions.
+        paging: Paging<u32>,
+    }
+    GET "/v1/topics/{*name}" -> AssignmentsBody as EVENT_STREAM[AssignmentEventBody, ErrorBody];
+    tag: Topics, needs: View, cost: CORE_READ, etag: PartitionMap;
+    respond: of_topic
+}
+
+/// A watch does not need the topic to exist.
+async fn of_topic(Topic { name, paging }: Topic, call: Call) -> Answer {
+    match call.follows {
+        true => follow(&call, Some(name)),
+        false => partitions::topic(name, paging, call).await,
     }
 }
 
-fn follow(topic: Option<String>) -> Prepared<AssignmentsBody> {
-    respond(async move |api, _| {
-        let permit = watch::acquire_permit(&api)?;
-        let follower = Follower {
-            // No key is empty.
-            quorum: api.cluster.kv().watch(KeyRange::key(""), WatchFrom::Current)?,
-            assignments: api.cluster.partitions().watch(),
-            topic,
-            sent: None,
-            memory: MapMemory::new(&api.watched_maps, &api.admission, caller()),
-        };
-        Ok(watch::events(permit, watch::in_pieces(follower, next_pieces)))
-    })
+fn follow(call: &Call, topic: Option<String>) -> Answer {
+    let permit = watch::acquire_permit(call)?;
+    let follower = Follower {
+        // No key is empty.
+        quorum: call.kv().watch(KeyRange::key(""), WatchFrom::Current)?,
+        assignments: call.api.cluster.partitions().watch(),
+        topic,
+        sent: None,
+        memory: MapMemory::new(&call.api.watched_maps, &call.api.admission, &call.rights),
+    };
+    Ok(watch::events(permit, watch::in_pieces(follower, next_pieces)))
 }
 
 /// State of one watch.

@@ -1,27 +1,34 @@
 //! Authorities that members trust, and their change by `rivven-node cert rotate-ca`.
 
 use data_encoding::HEXLOWER;
-use hyper::StatusCode;
 use rivven_cluster::{
     NodeId,
     access::{MemberTrust, TrustChange},
     transport::CallError,
 };
+use rivven_types::Explain as _;
 use serde_json::{Value, json};
 
-use super::{Params, Prepared, answer, answer_to};
+use super::{Call, operation::operation};
 use crate::{
     api::{AuthoritiesBody, IssuerKeyBody, MemberAuthoritiesBody},
     error::ApiError,
+    query::field::Json,
 };
 
-/// Certificates and authorities of all members.
-pub(crate) fn list(_: &mut Params<'_>) -> Prepared<AuthoritiesBody> {
-    answer(async |api| {
-        let members = api.cluster.trust().await;
-        Ok(AuthoritiesBody {
-            members: members.into_iter().map(member).collect(),
-        })
+operation! {
+    /// List the certificate authorities that each member trusts.
+    // Names files of issuers.
+    Authorities
+    GET "/v1/authorities" -> AuthoritiesBody;
+    tag: Credentials, needs: Administer, cost: CORE_READ;
+    answer: list
+}
+
+async fn list(_: Authorities, Call { api, .. }: Call) -> Result<AuthoritiesBody, ApiError> {
+    let members = api.cluster.trust().await;
+    Ok(AuthoritiesBody {
+        members: members.into_iter().map(member).collect(),
     })
 }
 
@@ -44,30 +51,31 @@ fn member((node, trust): (NodeId, Result<MemberTrust, CallError>)) -> MemberAuth
                 authority: issuer.authority.as_ref().map(hex),
             });
         }
-        Err(error) => body.error = Some(refusal(error).body),
+        Err(error) => body.error = Some(error.explain().into()),
     }
     body
 }
 
-pub(crate) fn change(params: &mut Params<'_>) -> Prepared<Value, TrustChange> {
-    let node = params.id()?;
-    answer_to(async move |api, change: TrustChange| {
-        api.cluster.change_trust(node, &change).await.map_err(refusal)?;
-        Ok(json!({ "node": node }))
-    })
+operation! {
+    /// Change the certificate authorities that a member trusts.
+    ChangeTrust {
+        /// Id of the node.
+        id: NodeId,
+        /// Change, signed with the key of the authority.
+        body: Json<TrustChange>,
+    }
+    POST "/v1/authorities/{id}" -> Value;
+    tag: Credentials, needs: Administer, cost: CORE_WRITE, audit: "authority.change";
+    answer: change
 }
 
-fn refusal(error: CallError) -> ApiError {
-    let status = match &error {
-        CallError::Rejected(_) => StatusCode::CONFLICT,
-        CallError::MaybeExecuted { .. } | CallError::Deadline => StatusCode::GATEWAY_TIMEOUT,
-        _ => StatusCode::SERVICE_UNAVAILABLE,
-    };
-    let message = match &error {
-        CallError::Rejected(rejection) => rejection.message.clone(),
-        error => error.to_string(),
-    };
-    ApiError::explained(status, error.code(), &message, "repeat the command; it continues")
+async fn change(
+    ChangeTrust { id: node, body }: ChangeTrust,
+    Call { api, .. }: Call,
+) -> Result<Value, ApiError> {
+    let change = body.parse("the one that `rivven-node cert rotate-ca` makes")?;
+    api.cluster.change_trust(node, &change).await?;
+    Ok(json!({ "node": node }))
 }
 
 fn hex(fingerprint: &[u8; 32]) -> String {

@@ -2,21 +2,21 @@
 
 use std::{num::ParseIntError, str::FromStr};
 
-use hyper::StatusCode;
 use rivven_cluster::{
-    WriteError,
-    access::{Certificates, JoinTokenError, Revocation, Revoke, RevokeError, RevokeRefusal},
+    access::{self, JoinTokenError, Revocation, RevokeError},
     join::{IssuedToken, TokenRefusal},
 };
+use rivven_types::{ErrorClass, codes};
 use serde_json::{Value, json};
 
-use super::{Params, Prepared, answer, answer_to, listing::listing, paging::PageQuery};
+use super::{Call, listing::listing, operation::operation, paging::Paging};
 use crate::{
     api::{
         CertificateBody, CertificatesBody, IssuedTokenBody, JoinTokensBody, RevocationBody, RevokeBody,
         RevokedBody,
     },
-    error::ApiError,
+    error::{Answer, ApiError},
+    query::field::Json,
 };
 
 /// Position in the pages, which have the certificates first and then the revocations.
@@ -38,14 +38,22 @@ impl FromStr for Position {
     }
 }
 
+operation! {
+    /// List the certificates that members have seen, and the revocations.
+    Certificates {
+        /// Page, in order of serial numbers, and then of revocations such as `revocation/7`.
+        paging: Paging<String>,
+    }
+    GET "/v1/certificates" -> CertificatesBody;
+    tag: Credentials, needs: View, cost: CORE_READ;
+    respond: list
+}
+
 /// Lists certificates by holder. Pages are in order of serial numbers, which are unique.
-pub(crate) fn list(params: &mut Params<'_>) -> Prepared<CertificatesBody> {
-    let page = PageQuery::take(
-        &mut params.query,
-        "a serial number, or a revocation such as revocation/7",
-    )?;
-    listing(async move |api, out| {
-        let Certificates {
+async fn list(Certificates { paging }: Certificates, call: Call) -> Answer {
+    let page = paging.parse("a serial number, or a revocation such as revocation/7")?;
+    listing(call, async move |api, out| {
+        let access::Certificates {
             mut known,
             mut revocations,
             needed_until_s,
@@ -74,6 +82,7 @@ pub(crate) fn list(params: &mut Params<'_>) -> Prepared<CertificatesBody> {
         out.list("revocations", revocations).await;
         Ok(out.finish())
     })
+    .await
 }
 
 fn revocation(
@@ -82,8 +91,8 @@ fn revocation(
     (needed_until_s, now_s): (Option<u64>, u64),
 ) -> RevocationBody {
     let (serial, holder) = match revocation.revoked {
-        Revoke::Serial(serial) => (Some(serial), None),
-        Revoke::Holder(holder) => (None, Some(holder.to_string())),
+        access::Revoke::Serial(serial) => (Some(serial), None),
+        access::Revoke::Holder(holder) => (None, Some(holder.to_string())),
         // A later release can revoke by other properties.
         _ => (None, None),
     };
@@ -98,44 +107,72 @@ fn revocation(
     }
 }
 
-pub(crate) fn revoke(_: &mut Params<'_>) -> Prepared<RevokedBody, RevokeBody> {
-    answer_to(async |api, body| {
-        let RevokeBody {
-            serial,
-            holder,
-            reason,
-        } = body;
-        let revoke = match (serial, holder) {
-            (Some(serial), None) => Revoke::Serial(serial),
-            (None, Some(holder)) => Revoke::Holder(holder.parse().map_err(|_| bad_holder(&holder))?),
-            _ => {
-                let message = "the request must name either a serial number or a holder";
-                return Err(ApiError::bad_request("bad-revocation", message, EXAMPLE));
-            }
-        };
-        let id = api.cluster.revoke(revoke, reason).await?;
-        Ok(RevokedBody { id })
-    })
+operation! {
+    /// Revoke one certificate, or all of a holder.
+    Revoke {
+        /// Certificates to revoke.
+        body: Json<RevokeBody>,
+    }
+    POST "/v1/revocations" -> RevokedBody;
+    tag: Credentials, needs: Administer, cost: CORE_WRITE, audit: "certificate.revoke";
+    answer: revoke
+}
+
+async fn revoke(Revoke { body }: Revoke, Call { api, .. }: Call) -> Result<RevokedBody, ApiError> {
+    let RevokeBody {
+        serial,
+        holder,
+        reason,
+    } = body.parse(r#"{"holder":"client/billing","reason":"stolen"}"#)?;
+
+    let revoke = match (serial, holder) {
+        (Some(serial), None) => access::Revoke::Serial(serial),
+        (None, Some(holder)) => access::Revoke::Holder(holder.parse().map_err(|_| bad_holder(&holder))?),
+        _ => {
+            let message = "the request must name either a serial number or a holder";
+            return Err(ApiError::new(codes::BAD_REVOCATION, message, EXAMPLE));
+        }
+    };
+    let id = api.cluster.revoke(revoke, reason).await.map_err(not_recorded)?;
+    Ok(RevokedBody { id })
 }
 
 const EXAMPLE: &str = r#"send {"holder":"client/billing"} or {"serial":"0A1B…"}"#;
 
 fn bad_holder(holder: &str) -> ApiError {
     let message = format!("`{holder}` is not a holder of certificates");
-    ApiError::bad_request("bad-revocation", message, EXAMPLE)
+    ApiError::new(codes::BAD_REVOCATION, message, EXAMPLE)
 }
 
-pub(crate) fn unrevoke(params: &mut Params<'_>) -> Prepared<RevokedBody> {
-    let id = params.id()?;
-    answer(async move |api| {
-        api.cluster.unrevoke(id).await?;
-        Ok(RevokedBody { id })
-    })
+operation! {
+    /// Take back a revocation of certificates.
+    Unrevoke {
+        /// Number of the revocation.
+        id: u64,
+    }
+    DELETE "/v1/revocations/{id}" -> RevokedBody;
+    tag: Credentials, needs: Administer, cost: CORE_WRITE, audit: "certificate.unrevoke";
+    answer: unrevoke
 }
 
-pub(crate) fn join_tokens(params: &mut Params<'_>) -> Prepared<JoinTokensBody> {
-    let page = PageQuery::take(&mut params.query, "the id of a join token")?;
-    listing(async move |api, out| {
+async fn unrevoke(Unrevoke { id }: Unrevoke, Call { api, .. }: Call) -> Result<RevokedBody, ApiError> {
+    api.cluster.unrevoke(id).await.map_err(not_recorded)?;
+    Ok(RevokedBody { id })
+}
+
+operation! {
+    /// List the join tokens that have not expired, without their secrets.
+    JoinTokens {
+        /// Page, in order of ids.
+        paging: Paging<String>,
+    }
+    GET "/v1/join-tokens" -> JoinTokensBody;
+    tag: Credentials, needs: View, cost: CORE_READ;
+    respond: join_tokens
+}
+
+async fn join_tokens(JoinTokens { paging: page }: JoinTokens, call: Call) -> Answer {
+    listing(call, async move |api, out| {
         let mut tokens = api.cluster.join_tokens().await?;
         let mut out = page.begin(out);
         tokens.retain(|token| page.admits(&token.id.to_string()));
@@ -148,44 +185,46 @@ pub(crate) fn join_tokens(params: &mut Params<'_>) -> Prepared<JoinTokensBody> {
         out.list("tokens", tokens.into_iter().map(token)).await;
         Ok(out.finish())
     })
+    .await
 }
 
-pub(crate) fn revoke_join_token(params: &mut Params<'_>) -> Prepared<Value> {
-    let id = params.argument.to_owned();
-    answer(async move |api| {
-        let revoked = api.cluster.revoke_join_token(&id).await;
-        revoked.map_err(|error| match error {
-            JoinTokenError::Refused(TokenRefusal::Unknown) => ApiError::not_found(
-                error.code(),
-                "there is no such join token",
-                "see GET /v1/join-tokens",
-            ),
-            error => error.into(),
-        })?;
-        Ok(json!({ "id": id }))
-    })
+operation! {
+    /// Revoke a join token before it expires.
+    RevokeJoinToken {
+        /// Id of the token.
+        token: String,
+    }
+    DELETE "/v1/join-tokens/{token}" -> Value;
+    tag: Credentials, needs: Administer, cost: CORE_WRITE, audit: "join-token.revoke";
+    answer: revoke_join_token
 }
 
-/// Revocation that no quorum has recorded.
-fn not_recorded(error: WriteError) -> ApiError {
-    let mut error = ApiError::from(error);
-    if error.status.is_server_error() {
+async fn revoke_join_token(
+    RevokeJoinToken { token: id }: RevokeJoinToken,
+    Call { api, .. }: Call,
+) -> Result<Value, ApiError> {
+    let revoked = api.cluster.revoke_join_token(&id).await;
+    revoked.map_err(|error| match error {
+        JoinTokenError::Refused(TokenRefusal::Unknown) => ApiError::new(
+            codes::JOIN_TOKEN_UNKNOWN,
+            "there is no such join token",
+            "see GET /v1/join-tokens",
+        )
+        .of_class(ErrorClass::NotFound),
+        error => error.into(),
+    })?;
+    Ok(json!({ "id": id }))
+}
+
+/// Adds the remedy for a revocation that no quorum has recorded.
+fn not_recorded(error: RevokeError) -> ApiError {
+    let is_write = matches!(error, RevokeError::Write(_));
+    let error = ApiError::from(error);
+    if !is_write || !error.status().is_server_error() {
+        return error;
+    }
+    error.with_remedy(
         "nothing can be revoked without a quorum: `rivven-node status` shows what is missing; then repeat this, which is \
-         harmless"
-            .clone_into(&mut error.body.remedy);
-    }
-    error
-}
-
-impl From<RevokeError> for ApiError {
-    fn from(error: RevokeError) -> Self {
-        let status = match error {
-            RevokeError::Write(error) => return not_recorded(error),
-            RevokeError::Refused(RevokeRefusal::Unknown) => StatusCode::NOT_FOUND,
-            RevokeError::Member { .. } | RevokeError::Refused(RevokeRefusal::Full) => StatusCode::CONFLICT,
-            _ => StatusCode::BAD_REQUEST,
-        };
-        let remedy = "look at /v1/certificates";
-        Self::explained(status, error.code(), &error.to_string(), remedy)
-    }
+         harmless",
+    )
 }

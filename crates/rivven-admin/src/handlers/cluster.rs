@@ -2,12 +2,18 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{ClusterStatus, lifecycle::FeatureLevels, membership::Member, monitoring::DebugInfo};
+use rivven_cluster::{
+    ClusterStatus, NodeId, lifecycle::FeatureLevels, membership::Member, monitoring::DebugInfo,
+};
 
-use super::{Params, Prepared, answer, answer_to, listing::listing, paging::PageQuery};
-use crate::api::{
-    DiagnosisBody, FeatureBody, FeaturesBody, FinalizedBody, GossipKeysBody, HealthBody, JoinTokenBody,
-    MakeJoinTokenBody, MemberBody, MemberLevelBody, MembersBody, ProblemBody, StatusBody,
+use super::{Call, listing::listing, operation::operation, paging::Paging};
+use crate::{
+    api::{
+        DiagnosisBody, FeatureBody, FeaturesBody, FinalizedBody, GossipKeysBody, HealthBody, JoinTokenBody,
+        MakeJoinTokenBody, MemberBody, MemberLevelBody, MembersBody, ProblemBody, StatusBody,
+    },
+    error::{Answer, ApiError},
+    query::field::Json,
 };
 
 /// Validity of a join token if the request names none.
@@ -15,7 +21,7 @@ const JOIN_TOKEN_LIFE: Duration = Duration::from_hours(1);
 
 pub(super) fn status_body(status: ClusterStatus) -> StatusBody {
     let problems = status.problems.into_iter().map(|problem| ProblemBody {
-        code: problem.code.to_owned(),
+        code: problem.code,
         message: problem.message,
     });
     StatusBody {
@@ -38,28 +44,63 @@ pub(super) fn status_body(status: ClusterStatus) -> StatusBody {
     }
 }
 
-pub(crate) fn health(_: &mut Params<'_>) -> Prepared<HealthBody> {
-    answer(async |api| Ok(api.cluster.health().await))
+operation! {
+    /// Read the health of the cluster, with a remedy for each fault.
+    Health
+    GET "/v1/health" -> HealthBody;
+    tag: Monitoring, needs: View, cost: CORE_READ;
+    answer: health
 }
 
-pub(crate) fn doctor(_: &mut Params<'_>) -> Prepared<DiagnosisBody> {
-    answer(async |api| Ok(api.cluster.doctor().await))
+async fn health(_: Health, Call { api, .. }: Call) -> Result<HealthBody, ApiError> {
+    Ok(api.cluster.health().await)
 }
 
-pub(crate) fn debug_info(_: &mut Params<'_>) -> Prepared<DebugInfo> {
-    answer(async |api| Ok(api.cluster.debug_info().await))
+operation! {
+    /// Take measurements on all nodes, and list what to correct.
+    // Every node writes to its disk for it.
+    Doctor
+    GET "/v1/doctor" -> DiagnosisBody;
+    tag: Monitoring, needs: Manage, cost: CORE_READ;
+    answer: doctor
 }
 
-/// Members according to gossip.
-pub(crate) fn members(params: &mut Params<'_>) -> Prepared<MembersBody> {
-    let page = PageQuery::take(&mut params.query, "the id of a node")?;
-    listing(async move |api, out| {
+async fn doctor(_: Doctor, Call { api, .. }: Call) -> Result<DiagnosisBody, ApiError> {
+    Ok(api.cluster.doctor().await)
+}
+
+operation! {
+    /// Collect the health report and the configuration of every node.
+    Debug
+    GET "/v1/debug" -> DebugInfo;
+    tag: Monitoring, needs: Manage, cost: CORE_READ;
+    answer: debug_info
+}
+
+async fn debug_info(_: Debug, Call { api, .. }: Call) -> Result<DebugInfo, ApiError> {
+    Ok(api.cluster.debug_info().await)
+}
+
+operation! {
+    /// List the members according to gossip.
+    Members {
+        /// Page, in order of ids.
+        paging: Paging<NodeId>,
+    }
+    GET "/v1/members" -> MembersBody;
+    tag: Nodes, needs: View, cost: CORE_READ;
+    respond: members
+}
+
+async fn members(Members { paging: page }: Members, call: Call) -> Answer {
+    listing(call, async move |api, out| {
         let mut members = api.cluster.members().list();
         let mut out = page.begin(out);
         members.retain(|member| page.admits(&member.node_id));
         out.list("members", members.into_iter().map(member_body)).await;
         Ok(out.finish())
     })
+    .await
 }
 
 fn member_body(member: Member) -> MemberBody {
@@ -73,51 +114,89 @@ fn member_body(member: Member) -> MemberBody {
     }
 }
 
-pub(crate) fn rotate_gossip_keys(_: &mut Params<'_>) -> Prepared<GossipKeysBody> {
-    answer(async |api| {
-        let epoch = api.cluster.rotate_gossip_keys().await?;
-        Ok(GossipKeysBody { epoch })
+operation! {
+    /// Replace the key that encrypts gossip.
+    RotateGossipKeys
+    POST "/v1/gossip-keys" -> GossipKeysBody;
+    tag: Credentials, needs: Administer, cost: CORE_WRITE, audit: "gossip-key.rotate";
+    answer: rotate_gossip_keys
+}
+
+async fn rotate_gossip_keys(_: RotateGossipKeys, Call { api, .. }: Call) -> Result<GossipKeysBody, ApiError> {
+    let epoch = api.cluster.rotate_gossip_keys().await?;
+    Ok(GossipKeysBody { epoch })
+}
+
+operation! {
+    /// Create a token with which a new node gets its certificate.
+    // Anyone who can create join tokens can impersonate any node.
+    CreateJoinToken {
+        /// Node that is to join.
+        body: Json<MakeJoinTokenBody>,
+    }
+    POST "/v1/join-tokens" -> JoinTokenBody;
+    tag: Credentials, needs: Administer, cost: CORE_WRITE, audit: "join-token.create";
+    answer: make_join_token
+}
+
+async fn make_join_token(
+    CreateJoinToken { body }: CreateJoinToken,
+    Call { api, .. }: Call,
+) -> Result<JoinTokenBody, ApiError> {
+    let MakeJoinTokenBody { node, life_s } = body.parse(r#"{"node":4,"life_s":3600}"#)?;
+    let life = life_s.map_or(JOIN_TOKEN_LIFE, Duration::from_secs);
+    let token = api.cluster.join_token(node, life).await?;
+    Ok(JoinTokenBody {
+        token: token.to_text().to_string(),
+        id: token.id().to_string(),
+        node,
+        expires_s: token.expires_s(),
     })
 }
 
-pub(crate) fn make_join_token(_: &mut Params<'_>) -> Prepared<JoinTokenBody, MakeJoinTokenBody> {
-    answer_to(async |api, MakeJoinTokenBody { node, life_s }| {
-        let life = life_s.map_or(JOIN_TOKEN_LIFE, Duration::from_secs);
-        let token = api.cluster.join_token(node, life).await?;
-        Ok(JoinTokenBody {
-            token: token.to_text().to_string(),
-            id: token.id().to_string(),
-            node,
-            expires_s: token.expires_s(),
-        })
+operation! {
+    /// List the finalised feature levels, and those that each member supports.
+    Features
+    GET "/v1/features" -> FeaturesBody;
+    tag: Cluster, needs: View, cost: CORE_READ;
+    answer: features
+}
+
+async fn features(_: Features, Call { api, .. }: Call) -> Result<FeaturesBody, ApiError> {
+    let view = api.cluster.features().await?;
+    let feature = |(feature, levels): (String, FeatureLevels)| FeatureBody {
+        feature,
+        finalized: levels.finalized,
+        common: levels.common(),
+        members: levels
+            .supported
+            .into_iter()
+            .map(|(node_id, level)| MemberLevelBody { node_id, level })
+            .collect(),
+    };
+    Ok(FeaturesBody {
+        features: view.features.into_iter().map(feature).collect(),
+        silent: view.silent.into_iter().collect(),
     })
 }
 
-pub(crate) fn features(_: &mut Params<'_>) -> Prepared<FeaturesBody> {
-    answer(async |api| {
-        let view = api.cluster.features().await?;
-        let feature = |(feature, levels): (String, FeatureLevels)| FeatureBody {
-            feature,
-            finalized: levels.finalized,
-            common: levels.common(),
-            members: levels
-                .supported
-                .into_iter()
-                .map(|(node_id, level)| MemberLevelBody { node_id, level })
-                .collect(),
-        };
-        Ok(FeaturesBody {
-            features: view.features.into_iter().map(feature).collect(),
-            silent: view.silent.into_iter().collect(),
-        })
-    })
+operation! {
+    /// Finalise a feature level that every member supports.
+    FinalizeFeature {
+        /// Name of the feature.
+        name: String,
+        /// Level to finalise.
+        level: u32,
+    }
+    POST "/v1/features/{*name}" -> FinalizedBody;
+    tag: Cluster, needs: Manage, cost: CORE_WRITE, audit: "feature.finalize";
+    answer: finalize_feature
 }
 
-pub(crate) fn finalize_feature(params: &mut Params<'_>) -> Prepared<FinalizedBody> {
-    let feature = params.name()?;
-    let level = params.query.require_number("level")?;
-    answer(async move |api| {
-        let level = api.cluster.finalize_feature(&feature, level).await?;
-        Ok(FinalizedBody { level })
-    })
+async fn finalize_feature(
+    FinalizeFeature { name: feature, level }: FinalizeFeature,
+    Call { api, .. }: Call,
+) -> Result<FinalizedBody, ApiError> {
+    let level = api.cluster.finalize_feature(&feature, level).await?;
+    Ok(FinalizedBody { level })
 }

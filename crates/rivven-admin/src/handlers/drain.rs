@@ -2,39 +2,72 @@
 
 use std::time::Duration;
 
-use rivven_cluster::lifecycle::DrainStatus;
+use rivven_cluster::{NodeId, lifecycle::DrainStatus};
 
-use super::{Params, Prepared, answer};
-use crate::api::{DrainBody, DrainWaitBody, ResumedBody, TransferBody};
+use super::{Call, operation::operation};
+use crate::{
+    api::{DrainBody, DrainWaitBody, ResumedBody, TransferBody},
+    error::ApiError,
+    query::time_limit,
+};
 
-/// Drains a node. By default the answer does not wait until it is safe to stop.
-pub(crate) fn drain(params: &mut Params<'_>) -> Prepared<DrainBody> {
-    let node = params.id()?;
-    let wait = params.query.take_time("wait_ms", Duration::ZERO)?;
-    answer(async move |api| Ok(drain_body(api.cluster.drain(node, wait).await?)))
+operation! {
+    /// Move leaderships away from a node, so that it is safe to stop.
+    Drain {
+        /// Id of the node.
+        id: NodeId,
+        /// Longest wait until the node is safe to stop. Default: 0; at most 60,000.
+        wait_ms: Option<u64>,
+    }
+    POST "/v1/nodes/{id}/drain" -> DrainBody;
+    tag: Nodes, needs: Manage, cost: CORE_WRITE, audit: "node.drain";
+    answer: drain
 }
 
-pub(crate) fn resume(params: &mut Params<'_>) -> Prepared<ResumedBody> {
-    let node = params.id()?;
-    answer(async move |api| {
-        api.cluster.resume(node).await?;
-        Ok(ResumedBody { node_id: node })
-    })
+async fn drain(Drain { id: node, wait_ms }: Drain, Call { api, .. }: Call) -> Result<DrainBody, ApiError> {
+    let wait = time_limit(wait_ms, Duration::ZERO);
+    Ok(drain_body(api.cluster.drain(node, wait).await?))
 }
 
-/// Transfers Raft leadership to the given voter, or to any other that can lead.
-pub(crate) fn transfer_leader(params: &mut Params<'_>) -> Prepared<TransferBody> {
-    let to = params.query.take_number("to")?;
-    answer(async move |api| {
-        let to = match to {
-            Some(to) => {
-                api.cluster.transfer_leader(to).await?;
-                to
-            }
-            None => api.cluster.replace_leader().await?,
-        };
-        Ok(TransferBody { to })
-    })
+operation! {
+    /// Let a drained node lead again.
+    Resume {
+        /// Id of the node.
+        id: NodeId,
+    }
+    POST "/v1/nodes/{id}/resume" -> ResumedBody;
+    tag: Nodes, needs: Manage, cost: CORE_WRITE, audit: "node.resume";
+    answer: resume
+}
+
+async fn resume(Resume { id: node }: Resume, Call { api, .. }: Call) -> Result<ResumedBody, ApiError> {
+    api.cluster.resume(node).await?;
+    Ok(ResumedBody { node_id: node })
+}
+
+operation! {
+    /// Transfer Raft leadership to another voter.
+    TransferLeader {
+        /// Next leader. Default: any other voter that is alive and not drained.
+        to: Option<NodeId>,
+    }
+    POST "/v1/leader/transfer" -> TransferBody;
+    tag: Nodes, needs: Manage, cost: CORE_WRITE, audit: "leader.transfer";
+    answer: transfer_leader
+}
+
+async fn transfer_leader(
+    TransferLeader { to }: TransferLeader,
+    Call { api, .. }: Call,
+) -> Result<TransferBody, ApiError> {
+    let to = match to {
+        Some(to) => {
+            api.cluster.transfer_leader(to).await?;
+            to
+        }
+        None => api.cluster.replace_leader().await?,
+    };
+    Ok(TransferBody { to })
 }
 
 fn drain_body(status: DrainStatus) -> DrainBody {

@@ -5,23 +5,22 @@ pub(crate) mod bulk;
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
-    sync::Arc,
     time::Duration,
 };
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use hyper::StatusCode;
 use rivven_cluster::{TopicId, identity::Rights, topics::PartitionMap};
-use rivven_group::{Group, GroupError, GroupInfo, Groups, MemberInfo, PartitionId};
+use rivven_group::{GroupError, GroupInfo, MemberInfo, PartitionId};
 use rivven_log::{LogClient, LogError, PartitionLog};
-use rivven_types::internal::ShellCommand;
-use tokio::{
-    sync::oneshot,
-    time::{Instant, timeout_at},
-};
+use rivven_types::{ErrorClass, codes, internal::ShellCommand};
+use tokio::time::{Instant, timeout_at};
 
 use self::bulk::unknown_group;
-use super::{Api, Params, Prepared, answer, records};
+use super::{
+    Api, Call,
+    operation::operation,
+    records::{self, Moment},
+};
 use crate::{
     access::check::check_keys,
     api::{
@@ -29,7 +28,7 @@ use crate::{
         GroupsBody, ResetBody, ResetPartitionBody,
     },
     error::ApiError,
-    query::bad_parameter,
+    query::{bad_parameter, field::choices},
 };
 
 /// Maximum number of partitions that are queried concurrently.
@@ -39,40 +38,17 @@ pub(super) const AT_ONCE: usize = 64;
 /// reported as unknown.
 const OFFSETS_TIME: Duration = Duration::from_secs(2);
 
-/// Runs a read with this node's own permissions instead of the caller's. This serves callers who may view the cluster,
-/// but may not read its keys and topics. The read is cancelled if the caller goes away.
-///
-/// Never run a write this way, because it would bypass the caller's quotas.
-pub(super) async fn view_as_node<T: Send + 'static>(
-    api: &Api,
-    work: impl Future<Output = Result<T, ApiError>> + Send + 'static,
-) -> Result<T, ApiError> {
-    let stopped = || {
-        ApiError::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "stopped",
-            "this node has stopped",
-            "ask another node",
-        )
-    };
-    let (mut result, received) = oneshot::channel();
-    api.cluster.tasks().spawn(async move {
-        tokio::select! {
-            biased;
-            () = result.closed() => {}
-            // The caller may have gone away just now.
-            done = work => drop(result.send(done)),
-        }
-    });
-    received.await.map_err(|_| stopped())?
+operation! {
+    /// List the consumer groups, with their members and lag.
+    Groups
+    GET "/v1/groups" -> GroupsBody;
+    tag: Groups, needs: View, cost: GROUP_READ;
+    answer: summaries
 }
 
-pub(crate) fn list(_: &mut Params<'_>) -> Prepared<GroupsBody> {
-    answer(async |api| view_as_node(&api, summaries(Arc::clone(&api))).await)
-}
-
-async fn summaries(api: Arc<Api>) -> Result<GroupsBody, ApiError> {
-    let groups = Groups::from(&api.cluster);
+/// Reads with the rights of the node, because a caller who may view the cluster need not be allowed its keys.
+async fn summaries(_: Groups, Call { api, .. }: Call) -> Result<GroupsBody, ApiError> {
+    let groups = rivven_group::Groups::from(&api.cluster);
     let map = api.cluster.partitions().assignments();
     // Scan the groups twice: first for their topics, then for their lag. That way, only one group's offsets are in
     // memory at a time.
@@ -147,22 +123,27 @@ pub(super) fn lag_of(range: &Range<u64>, offset: Option<u64>) -> Option<u64> {
     range.end.checked_sub(offset.unwrap_or(range.start))
 }
 
-pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<GroupBody> {
-    let name = params.name()?;
-    answer(async move |api| {
-        let node = Arc::clone(&api);
-        let group = Groups::from(&api.cluster).group(name)?;
-        view_as_node(&api, async move {
-            require_existing(&group).await?;
-            let mut body = progress(Arc::clone(&node), group).await?;
-            add_lag(&node, &mut body).await;
-            Ok(body)
-        })
-        .await
-    })
+operation! {
+    /// Read the members of a consumer group, and its offset and lag in each partition.
+    Group {
+        /// Name of the group.
+        name: String,
+    }
+    GET "/v1/groups/{*name}" -> GroupBody;
+    tag: Groups, needs: View, cost: GROUP_READ;
+    answer: describe
 }
 
-async fn require_existing(group: &Group) -> Result<(), ApiError> {
+/// Reads with the rights of the node, like [`summaries`].
+async fn describe(Group { name }: Group, Call { api, .. }: Call) -> Result<GroupBody, ApiError> {
+    let group = rivven_group::Groups::from(&api.cluster).group(name)?;
+    require_existing(&group).await?;
+    let mut body = progress(&api, group).await?;
+    add_lag(&api, &mut body).await;
+    Ok(body)
+}
+
+async fn require_existing(group: &rivven_group::Group) -> Result<(), ApiError> {
     group
         .exists()
         .await?
@@ -174,7 +155,7 @@ async fn require_existing(group: &Group) -> Result<(), ApiError> {
 ///
 /// Lists every partition of the group's topics. A partition that was added while the group was stopped has neither an
 /// offset nor an owner, and would otherwise be missing.
-async fn progress(api: Arc<Api>, group: Group) -> Result<GroupBody, GroupError> {
+async fn progress(api: &Api, group: rivven_group::Group) -> Result<GroupBody, GroupError> {
     let members = group.describe().await?;
     let offsets = group.offsets().await?;
     let mut partitions = BTreeMap::<PartitionId, GroupPartitionBody>::new();
@@ -188,7 +169,7 @@ async fn progress(api: Arc<Api>, group: Group) -> Result<GroupBody, GroupError> 
     }
     let map = api.cluster.partitions().assignments();
     let topics: BTreeSet<TopicId> = partitions.keys().filter_map(|id| id.topic).collect();
-    let names = topics.iter().filter_map(|topic| name_of(&api, *topic));
+    let names = topics.iter().filter_map(|topic| name_of(api, *topic));
     let has_left =
         |name: &String| !members.is_empty() && members.iter().all(|member| !member.topics.contains(name));
     let former_topics = names.filter(has_left).collect();
@@ -199,7 +180,7 @@ async fn progress(api: Arc<Api>, group: Group) -> Result<GroupBody, GroupError> 
     }
     let partitions = partitions.into_iter().filter_map(|(id, body)| {
         let topic = match id.topic {
-            Some(topic) => Some(name_of(&api, topic)?),
+            Some(topic) => Some(name_of(api, topic)?),
             None => None,
         };
         Some(GroupPartitionBody {
@@ -282,58 +263,88 @@ async fn offsets_of(
     (key, offsets)
 }
 
+/// End of the records of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Edge {
+    /// The oldest record.
+    Earliest,
+    /// After the newest record.
+    Latest,
+}
+
+choices!(Edge { "earliest" => Earliest, "latest" => Latest });
+
 /// Position to which a reset moves the offsets of a group.
 #[derive(Clone, Copy)]
 enum Target {
-    Earliest,
-    Latest,
+    Edge(Edge),
     Offset(u64),
     TimeMs(u64),
 }
 
-/// Takes the name of the group from the path. To change the group, the caller must have permission for the key prefix
-/// `rivven/groups/NAME/`.
-fn changed_group(params: &mut Params<'_>) -> Result<String, ApiError> {
-    let name = params.name()?;
-    params.rules.keys = format!("rivven/groups/{name}/");
-    Ok(name)
+/// Prefix of the keys for which a caller needs permission to change the group `name`.
+fn keys_of(name: &str) -> String {
+    format!("rivven/groups/{name}/")
 }
 
-pub(crate) fn reset(params: &mut Params<'_>) -> Prepared<ResetBody> {
-    let name = changed_group(params)?;
-    let query = &mut params.query;
+/// Groups whose changes count against the quota of the caller.
+fn groups_of(call: &Call) -> rivven_group::Groups {
+    rivven_group::Groups::from(&call.api.cluster).on_behalf_of(call.rights.clone())
+}
+
+operation! {
+    /// Set the offsets of a consumer group without members.
+    ResetGroup {
+        /// Name of the group.
+        name: String,
+        /// End of each partition to move to. Give exactly one of `to`, `offset`, `time` and `time_ms`.
+        to: Option<Edge>,
+        /// Offset to move to.
+        offset: Option<u64>,
+        /// Time to move to.
+        moment: Moment,
+        /// Only topic to reset. Default: all in which the group has offsets.
+        topic: Option<String>,
+        /// Only partition to reset.
+        partition: Option<u32>,
+        /// Only show what would change.
+        plan: bool,
+    }
+    POST "/v1/groups/{*name}" -> ResetBody;
+    tag: Groups, needs: ChangeKeys, cost: SERVICE_WRITE, audit: "group.reset";
+    answer: reset, rules: |request, rules| rules.keys = keys_of(&request.name)
+}
+
+async fn reset(request: ResetGroup, call: Call) -> Result<ResetBody, ApiError> {
     let targets = [
-        query.take_choice(
-            "to",
-            &[("earliest", Target::Earliest), ("latest", Target::Latest)],
-        )?,
-        query.take_number("offset")?.map(Target::Offset),
+        request.to.map(Target::Edge),
+        request.offset.map(Target::Offset),
+        request.moment.time_ms()?.map(Target::TimeMs),
     ];
-    let moment = records::Moment::take(query)?;
-    let topic = query.take("topic");
-    let partition = query.take_number("partition")?;
-    let is_plan = query.take_flag("plan")?;
-    let rights = params.rights.clone();
-    answer(async move |api| {
-        let at_time = moment.time_ms()?.map(Target::TimeMs);
-        let [target] = Vec::from_iter(targets.into_iter().flatten().chain(at_time))[..] else {
-            return Err(bad_parameter(
-                "exactly one of `to`, `offset`, `time` and `time_ms` is needed",
-            ));
-        };
-        let group = Groups::from(&api.cluster).group(name)?;
-        let moves = plan(&api, &rights, &group, (topic, partition), target).await?;
-        if !is_plan {
-            if partition.is_some() {
-                begin_topics(&api, &group, &moves).await?;
-            }
-            let offsets: Vec<_> = moves.iter().map(|(id, change)| (*id, change.to.into())).collect();
-            group.reset(&offsets).await?;
+    let [target] = Vec::from_iter(targets.into_iter().flatten())[..] else {
+        return Err(bad_parameter(
+            "exactly one of `to`, `offset`, `time` and `time_ms` is needed",
+        ));
+    };
+    let group = groups_of(&call).group(request.name)?;
+    let moves = plan(
+        &call.api,
+        &call.rights,
+        &group,
+        (request.topic, request.partition),
+        target,
+    )
+    .await?;
+    if !request.plan {
+        if request.partition.is_some() {
+            begin_topics(&call.api, &group, &moves).await?;
         }
-        Ok(ResetBody {
-            partitions: moves.into_iter().map(|(_, change)| change).collect(),
-            is_plan,
-        })
+        let offsets: Vec<_> = moves.iter().map(|(id, change)| (*id, change.to.into())).collect();
+        group.reset(&offsets).await?;
+    }
+    Ok(ResetBody {
+        partitions: moves.into_iter().map(|(_, change)| change).collect(),
+        is_plan: request.plan,
     })
 }
 
@@ -345,7 +356,7 @@ pub(crate) fn reset(params: &mut Params<'_>) -> Prepared<ResetBody> {
 /// because a reset covered only a single partition.
 async fn begin_topics(
     api: &Api,
-    group: &Group,
+    group: &rivven_group::Group,
     moves: &[(PartitionId, ResetPartitionBody)],
 ) -> Result<(), GroupError> {
     let map = api.cluster.partitions().assignments();
@@ -362,7 +373,7 @@ async fn begin_topics(
 async fn plan(
     api: &Api,
     rights: &Rights,
-    group: &Group,
+    group: &rivven_group::Group,
     (topic, partition): (Option<String>, Option<u32>),
     target: Target,
 ) -> Result<Vec<(PartitionId, ResetPartitionBody)>, ApiError> {
@@ -410,8 +421,8 @@ async fn plan(
 async fn seek(log: PartitionLog, target: Target) -> Result<(PartitionId, u64), LogError> {
     let available = log.offsets().await?;
     let offset = match target {
-        Target::Earliest => available.start,
-        Target::Latest => available.end,
+        Target::Edge(Edge::Earliest) => available.start,
+        Target::Edge(Edge::Latest) => available.end,
         Target::Offset(offset) if (available.start..=available.end).contains(&offset) => offset,
         Target::Offset(offset) => return Err(LogError::OffsetOutOfRange { offset, available }),
         Target::TimeMs(time_ms) => Box::pin(log.offset_at_time(time_ms)).await?,
@@ -419,56 +430,56 @@ async fn seek(log: PartitionLog, target: Target) -> Result<(PartitionId, u64), L
     Ok((PartitionId::of(log.topic_id(), log.partition()), offset))
 }
 
-pub(crate) fn delete(params: &mut Params<'_>) -> Prepared<DeletedGroupBody> {
-    let name = changed_group(params)?;
-    answer(async move |api| {
-        let group = Groups::from(&api.cluster).group(&name)?;
-        require_existing(&group).await?;
-        group.delete().await?;
-        Ok(DeletedGroupBody { name })
-    })
+operation! {
+    /// Delete a consumer group without members, and its offsets.
+    DeleteGroup {
+        /// Name of the group.
+        name: String,
+    }
+    DELETE "/v1/groups/{*name}" -> DeletedGroupBody;
+    tag: Groups, needs: ChangeKeys, cost: SERVICE_WRITE, audit: "group.delete";
+    answer: delete, rules: |request, rules| rules.keys = keys_of(&request.name)
 }
 
-pub(crate) fn evict(params: &mut Params<'_>) -> Prepared<EvictedBody> {
-    let name = changed_group(params)?;
-    let member = params.query.require("member")?;
-    answer(async move |api| {
-        let group = Groups::from(&api.cluster).group(&name)?;
-        require_existing(&group).await?;
-        match group.evict(&member).await {
-            Ok(has_left) => Ok(EvictedBody { member, has_left }),
-            Err(error @ GroupError::UnknownMember) => Err(ApiError::not_found(
-                error.code(),
-                format!("group {name} has no member {member}"),
-                format!(
-                    "`{}` shows which there are",
-                    ShellCommand::new("rivven-node group describe").operand(&name)
-                ),
-            )),
-            Err(ref error @ GroupError::NoCoordinator { ref cause }) => Err(ApiError::new(
-                StatusCode::GATEWAY_TIMEOUT,
-                error.code(),
-                format!("no coordinator of groups has confirmed the eviction: {cause}"),
-                "check that the cluster has a quorum and that no node runs release 0.1.3 or earlier, and repeat it",
-            )),
-            Err(error) => Err(error.into()),
-        }
-    })
+async fn delete(DeleteGroup { name }: DeleteGroup, call: Call) -> Result<DeletedGroupBody, ApiError> {
+    let group = groups_of(&call).group(&name)?;
+    require_existing(&group).await?;
+    group.delete().await?;
+    Ok(DeletedGroupBody { name })
 }
 
-impl From<GroupError> for ApiError {
-    fn from(error: GroupError) -> Self {
-        let status = match error {
-            GroupError::Read(error) => return error.into(),
-            GroupError::Write(error) => return error.into(),
-            GroupError::Invalid { .. } => StatusCode::BAD_REQUEST,
-            _ => StatusCode::CONFLICT,
-        };
-        Self::explained(
-            status,
-            error.code(),
-            &error.to_string(),
-            "correct the request, and repeat it",
+operation! {
+    /// Stop a member of a consumer group, so that its partitions move to the others.
+    EvictMember {
+        /// Name of the group.
+        name: String,
+        /// Name of the member.
+        member: String,
+    }
+    DELETE "/v1/group-members/{*name}" -> EvictedBody;
+    tag: Groups, needs: ChangeKeys, cost: SERVICE_WRITE, audit: "group.evict";
+    answer: evict, rules: |request, rules| rules.keys = keys_of(&request.name)
+}
+
+async fn evict(EvictMember { name, member }: EvictMember, call: Call) -> Result<EvictedBody, ApiError> {
+    let group = groups_of(&call).group(&name)?;
+    require_existing(&group).await?;
+    match group.evict(&member).await {
+        Ok(has_left) => Ok(EvictedBody { member, has_left }),
+        Err(GroupError::UnknownMember) => Err(ApiError::new(
+            codes::UNKNOWN_GROUP_MEMBER,
+            format!("group {name} has no member {member}"),
+            format!(
+                "`{}` shows which there are",
+                ShellCommand::new("rivven-node group describe").operand(&name)
+            ),
         )
+        .of_class(ErrorClass::NotFound)),
+        Err(GroupError::NoCoordinator { cause }) => Err(ApiError::new(
+            codes::NO_COORDINATOR,
+            format!("no coordinator of groups has confirmed the eviction: {cause}"),
+            "check that the cluster has a quorum, and repeat it",
+        )),
+        Err(error) => Err(error.into()),
     }
 }

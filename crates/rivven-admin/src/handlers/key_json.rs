@@ -8,7 +8,7 @@ use crate::pieces::Writer;
 /// Bytes of a value that are encoded at once. A multiple of three, so that only the end has padding.
 const VALUE_CHUNK: usize = 3 << 10;
 
-/// Writes a [`ListingBody`](crate::ListingBody).
+/// Writes a [`ListingBody`](crate::api::ListingBody).
 pub(super) async fn listing(out: &mut Writer, revision: u64, entries: &[(String, KvEntry)], more: bool) {
     out.text(format_args!(r#"{{"revision":{revision},"entries":["#));
     for (index, (key, entry)) in entries.iter().enumerate() {
@@ -19,7 +19,7 @@ pub(super) async fn listing(out: &mut Writer, revision: u64, entries: &[(String,
     out.text(format_args!(r#"],"more":{more}}}"#));
 }
 
-/// Writes a [`ChangesBody`](crate::ChangesBody).
+/// Writes a [`ChangesBody`](crate::api::ChangesBody).
 pub(super) async fn changes(out: &mut Writer, revision: u64, events: &[KvEvent]) {
     out.text(format_args!(r#"{{"revision":{revision},"changes":["#));
     for (index, event) in events.iter().enumerate() {
@@ -36,7 +36,7 @@ pub(super) async fn changes(out: &mut Writer, revision: u64, events: &[KvEvent])
     out.text("]}");
 }
 
-/// Writes a [`KeyBody`](crate::KeyBody).
+/// Writes a [`KeyBody`](crate::api::KeyBody).
 async fn key_body(out: &mut Writer, key: &str, entry: &KvEntry) {
     out.text(r#"{"key":"#);
     out.json(key);

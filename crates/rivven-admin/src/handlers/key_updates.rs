@@ -10,7 +10,7 @@ use rivven_cluster::{
     transport::admission::WatchMemory,
 };
 
-use super::Api;
+use super::Call;
 use crate::{error::ApiError, pieces::PIECE_BYTES};
 
 /// Memory of an entry or a change in an update, in addition to its key and value.
@@ -22,7 +22,7 @@ const TEXT_BYTES: usize = 4 * PIECE_BYTES;
 /// Memory of the largest update, unless that is a single revision: 1 MiB of keys and values, in 1,024 items.
 const UPDATE_BYTES: usize = (1 << 20) + 1_024 * ITEM_BYTES + TEXT_BYTES;
 
-/// Watch of keys for the caller of the current request.
+/// Watch of keys for the caller of a request.
 pub(super) struct KeyUpdates {
     kv: Kv,
     range: KeyRange,
@@ -34,13 +34,13 @@ pub(super) struct KeyUpdates {
 }
 
 impl KeyUpdates {
-    pub(super) fn new(api: &Api, range: KeyRange, from: WatchFrom) -> Result<Self, ApiError> {
-        let kv = api.cluster.kv();
+    pub(super) fn new(call: &Call, range: KeyRange, from: WatchFrom) -> Result<Self, ApiError> {
+        let kv = call.kv();
         Ok(Self {
             watch: kv.watch(range.clone(), from)?,
             kv,
             range,
-            memory: WatchMemory::of_caller(&api.admission),
+            memory: WatchMemory::of_caller(&call.api.admission, &call.rights),
             needed_bytes: None,
         })
     }

@@ -8,17 +8,19 @@ use hyper::{
     header::{HeaderName, HeaderValue},
 };
 use rivven_cluster::{
-    Cluster, Consistency, Kv, KvTxn, Swap,
+    Consistency, Kv, KvTxn, Swap, WriteError,
     keys::{CompareTarget, Comparison, KeyRange, KvCompare, KvOp, KvOpResult, LeaseId, Lifetime, SessionId},
 };
+use rivven_types::{ErrorClass, codes};
 
-use super::{Params, Prepared, Raw, answer, errors, key_json, listing, respond};
+use super::{Call, Rules, key_json, listing, operation::operation};
 use crate::{
     api::{APPLIED_INDEX_HEADER, ChangedBody, ListingBody, REVISION_HEADER, SessionBody},
     conditions::{Revisions, not_met, tag},
     error::{Answer, ApiError, BYTES, json, plain},
     pieces::Writer,
-    query::{Query, bad_parameter},
+    query::{bad_parameter, field::parameters, time_limit},
+    schema::Raw,
 };
 
 /// Default number of keys in a listing.
@@ -32,93 +34,120 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Default time after which an unused session expires.
 const DEFAULT_SESSION_TTL_MS: u64 = 60_000;
 
-/// Reads the parameters `consistency` and `revision`.
-fn take_read(query: &mut Query) -> Result<(Consistency, Option<u64>), ApiError> {
-    let levels = [
-        ("linearizable", Consistency::Linearizable),
-        ("lease", Consistency::Lease),
-        ("stale", Consistency::Stale),
-    ];
-    let consistency = query.take_choice("consistency", &levels)?;
-    Ok((
-        consistency.unwrap_or(Consistency::Linearizable),
-        query.take_number("revision")?,
-    ))
+parameters! {
+    /// Parameters of a read of keys.
+    ReadOptions {
+        /// Default: `linearizable`.
+        consistency: Option<Consistency>,
+        /// Earlier revision at which to read the keys.
+        revision: Option<u64>,
+    }
 }
 
-pub(crate) fn get(params: &mut Params<'_>) -> Prepared<Raw> {
-    let key = params.name()?;
-    let (consistency, revision) = take_read(&mut params.query)?;
-    params.rules.keys = key.clone();
-    respond(async move |api, _| {
-        let kv = api.cluster.kv();
-        let (entry, applied) = match revision {
-            None => {
-                let found = kv.get_at(&key, consistency).await?;
-                (found.value, Some(found.applied_index.unwrap_or(0)))
-            }
-            Some(_) => {
-                let listing = kv.range(&KeyRange::key(key), revision, 1, consistency).await?;
-                (listing.entries.into_iter().next().map(|(_, entry)| entry), None)
-            }
-        };
-        let Some(entry) = entry else {
-            return Err(ApiError::not_found(
-                "key-not-found",
-                "there is no such key",
-                "write it first, or check its spelling and percent-encoding",
-            ));
-        };
-        let mut response = plain(StatusCode::OK, BYTES, entry.value);
-        tag(&mut response, entry.mod_revision, false);
-        let numbers = [
-            (REVISION_HEADER, Some(entry.mod_revision)),
-            (APPLIED_INDEX_HEADER, applied),
-        ];
-        for (name, number) in numbers {
-            if let Some(number) = number {
-                let name = HeaderName::from_static(name);
-                response.headers_mut().insert(name, HeaderValue::from(number));
-            }
+operation! {
+    /// Read the value of a key.
+    GetKey {
+        /// The key.
+        key: String,
+        /// Consistency and revision.
+        read: ReadOptions,
+    }
+    GET "/v1/kv/{*key}" -> Raw as BYTES;
+    tag: Keys, needs: ReadKeys, cost: CORE_READ, audit: "key.read", etag: Revision;
+    respond: get, rules: |request, rules| rules.keys.clone_from(&request.key)
+}
+
+async fn get(GetKey { key, read }: GetKey, call: Call) -> Answer {
+    let consistency = read.consistency.unwrap_or(Consistency::Linearizable);
+    let revision = read.revision;
+    let kv = call.kv();
+    let (entry, applied) = match revision {
+        None => {
+            let found = kv.get_at(&key, consistency).await?;
+            (found.value, Some(found.applied_index.unwrap_or(0)))
         }
-        Ok(response)
-    })
+        Some(_) => {
+            let listing = kv.range(&KeyRange::key(key), revision, 1, consistency).await?;
+            (listing.entries.into_iter().next().map(|(_, entry)| entry), None)
+        }
+    };
+    let Some(entry) = entry else {
+        return Err(ApiError::new(
+            codes::KEY_NOT_FOUND,
+            "there is no such key",
+            "write it first, or check its spelling and percent-encoding",
+        ));
+    };
+    let mut response = plain(StatusCode::OK, BYTES, entry.value);
+    tag(&mut response, entry.mod_revision, false);
+    let numbers = [
+        (REVISION_HEADER, Some(entry.mod_revision)),
+        (APPLIED_INDEX_HEADER, applied),
+    ];
+    for (name, number) in numbers {
+        if let Some(number) = number {
+            let name = HeaderName::from_static(name);
+            response.headers_mut().insert(name, HeaderValue::from(number));
+        }
+    }
+    Ok(response)
+}
+
+operation! {
+    /// List a page of the keys with a prefix, and their values.
+    Keys {
+        /// Maximum number of keys. Default: 100; at most 1,000.
+        limit: Option<usize>,
+        /// Prefix of the keys. Default: all keys.
+        prefix: Option<String>,
+        /// Last key of the previous page.
+        start_after: Option<String>,
+        /// Consistency and revision.
+        read: ReadOptions,
+    }
+    GET "/v1/kv" -> ListingBody;
+    tag: Keys, needs: ReadKeys, cost: CORE_READ, audit: "key.read", etag: Revision;
+    respond: list, rules: |request, rules| rules.keys = request.prefix.clone().unwrap_or_default()
 }
 
 /// Lists keys with a prefix, up to the requested limit and [`MAX_LIST_BYTES`].
-pub(crate) fn list(params: &mut Params<'_>) -> Prepared<ListingBody> {
-    let query = &mut params.query;
-    let limit = query.take_number("limit")?.unwrap_or(usize::from(DEFAULT_LIST));
-    let limit = limit.min(MAX_LIST.into());
-    let prefix = query.take("prefix").unwrap_or_default();
-    params.rules.keys = prefix.clone();
-    let range = match query.take("start_after") {
+async fn list(
+    Keys {
+        limit,
+        prefix,
+        start_after,
+        read,
+    }: Keys,
+    call: Call,
+) -> Answer {
+    let limit = limit.unwrap_or(DEFAULT_LIST.into()).min(MAX_LIST.into());
+    let prefix = prefix.unwrap_or_default();
+    let range = match start_after {
         Some(key) => range_after(&prefix, key),
         None => KeyRange::prefix(prefix),
     };
-    let (consistency, revision) = take_read(query)?;
-    respond(async move |api, _| {
-        let kv = api.cluster.kv();
-        let mut found = kv.range(&range, revision, limit, consistency).await?;
-        let mut bytes = 0;
-        let too_large = found.entries.iter().position(|(key, entry)| {
-            bytes += key.len() + entry.value.len();
-            bytes > MAX_LIST_BYTES
-        });
-        let fits = too_large.map_or(found.entries.len(), |first| first.max(1));
-        let revision = found.revision;
-        let more = found.more || fits < found.entries.len();
-        found.entries.truncate(fits);
-        let entries = Arc::new(found.entries);
-        let write = async move |mut out: Writer| {
-            key_json::listing(&mut out, revision, &entries, more).await;
-            out.text('\n');
-            Ok(out.finish())
-        };
-        let mut response = listing::send(api.listings.clone(), write).await?;
-        tag(&mut response, revision, true);
-        Ok(response)
-    })
+    let consistency = read.consistency.unwrap_or(Consistency::Linearizable);
+    let revision = read.revision;
+    let kv = call.kv();
+    let mut found = kv.range(&range, revision, limit, consistency).await?;
+    let mut bytes = 0;
+    let too_large = found.entries.iter().position(|(key, entry)| {
+        bytes += key.len() + entry.value.len();
+        bytes > MAX_LIST_BYTES
+    });
+    let fits = too_large.map_or(found.entries.len(), |first| first.max(1));
+    let revision = found.revision;
+    let more = found.more || fits < found.entries.len();
+    found.entries.truncate(fits);
+    let entries = Arc::new(found.entries);
+    let write = async move |mut out: Writer| {
+        key_json::listing(&mut out, revision, &entries, more).await;
+        out.text('\n');
+        Ok(out.finish())
+    };
+    let mut response = listing::send(call.api.listings.clone(), call.caller(), write).await?;
+    tag(&mut response, revision, true);
+    Ok(response)
 }
 
 /// Range of the keys with `prefix` that come after `key`.
@@ -132,10 +161,43 @@ fn range_after(prefix: &str, key: String) -> KeyRange {
     }
 }
 
-pub(crate) fn put(params: &mut Params<'_>) -> Prepared<ChangedBody, Raw> {
-    let ttl_ms = params.query.take_number("ttl_ms")?;
-    let lifetime = lifetime(params.query.take_number("lease")?, ttl_ms).map_err(bad_parameter)?;
-    write(params, Some(lifetime))
+operation! {
+    /// Write a key, optionally with a condition or a lifetime.
+    PutKey {
+        /// The key.
+        key: String,
+        /// Delete the key after this time, unless it is written again.
+        ttl_ms: Option<u64>,
+        /// Delete the key when this lease ends.
+        lease: Option<u64>,
+        /// Answer 412 unless the key is at this revision. With 0, the key must not exist.
+        if_revision: Option<u64>,
+        /// Time limit and session.
+        options: WriteOptions,
+        /// New value.
+        value: Bytes,
+    }
+    PUT "/v1/kv/{*key}" -> ChangedBody;
+    tag: Keys, needs: ChangeKeys, cost: CORE_WRITE, audit: "key.put", etag: Revision;
+    respond: put, rules: check_put
+}
+
+async fn put(request: PutKey, call: Call) -> Answer {
+    let write = KeyWrite {
+        kv: request.options.kv(&call),
+        key: request.key,
+        value: Some(request.value),
+        lifetime: lifetime(request.lease, request.ttl_ms).map_err(bad_parameter)?,
+    };
+    write
+        .run(call.revisions, request.if_revision, &request.options)
+        .await
+}
+
+fn check_put(request: &PutKey, rules: &mut Rules) -> Result<(), ApiError> {
+    rules.keys.clone_from(&request.key);
+    lifetime(request.lease, request.ttl_ms).map_err(bad_parameter)?;
+    request.options.check()
 }
 
 pub(super) const fn lifetime(lease: Option<u64>, ttl_ms: Option<u64>) -> Result<Lifetime, &'static str> {
@@ -147,73 +209,74 @@ pub(super) const fn lifetime(lease: Option<u64>, ttl_ms: Option<u64>) -> Result<
     }
 }
 
-pub(crate) fn delete(params: &mut Params<'_>) -> Prepared<ChangedBody> {
-    write(params, None)
+operation! {
+    /// Delete a key, optionally with a condition.
+    DeleteKey {
+        /// The key.
+        key: String,
+        /// Answer 412 unless the key is at this revision. With 0, the key must not exist.
+        if_revision: Option<u64>,
+        /// Time limit and session.
+        options: WriteOptions,
+    }
+    DELETE "/v1/kv/{*key}" -> ChangedBody;
+    tag: Keys, needs: ChangeKeys, cost: CORE_WRITE, audit: "key.delete", etag: Revision;
+    respond: delete, rules: check_delete
 }
 
-/// Sets a key to the body of the request, for `lifetime`; deletes it if that is `None`.
-fn write<Q: 'static>(params: &mut Params<'_>, lifetime: Option<Lifetime>) -> Prepared<ChangedBody, Q> {
-    let key = params.name()?;
-    let query = &mut params.query;
-    let if_revision: Option<u64> = query.take_number("if_revision")?;
-    let options = WriteOptions::take(query)?;
-    params.rules.keys = key.clone();
-    params.rules.changes_key = true;
-    respond(async move |api, input| {
-        let write = KeyWrite {
-            kv: options.kv(&api.cluster),
-            key,
-            value: lifetime.map(|_| input.body),
-            lifetime: lifetime.unwrap_or(Lifetime::Unlimited),
-        };
-        let revisions = match if_revision {
-            Some(revision) => input.revisions.and(Revisions::only(revision)),
-            None => input.revisions,
-        };
-        match revisions {
-            Revisions::NoneOf(others) if others.is_empty() => write.always().await,
-            Revisions::NoneOf(others) => write.unless_at(others).await,
-            Revisions::OneOf(candidates) if options.session.is_some() && candidates.len() > 1 => {
-                Err(ApiError::bad_request(
-                    "bad-parameter",
-                    "a write with `session` is one command, which compares with one tag",
-                    "give one tag in If-Match",
-                ))
-            }
-            Revisions::OneOf(candidates) => write.if_at(candidates).await,
-        }
-    })
+async fn delete(
+    DeleteKey {
+        key,
+        if_revision,
+        options,
+    }: DeleteKey,
+    call: Call,
+) -> Answer {
+    let write = KeyWrite {
+        kv: options.kv(&call),
+        key,
+        value: None,
+        lifetime: Lifetime::Unlimited,
+    };
+    write.run(call.revisions, if_revision, &options).await
 }
 
-/// Parameters `timeout_ms`, `session` and `seq` of a write.
-#[derive(Clone, Copy)]
-pub(super) struct WriteOptions {
-    timeout: Duration,
-    session: Option<(SessionId, u64)>,
+fn check_delete(request: &DeleteKey, rules: &mut Rules) -> Result<(), ApiError> {
+    rules.keys.clone_from(&request.key);
+    request.options.check()
+}
+
+parameters! {
+    /// Parameters of every write of keys or leases.
+    WriteOptions {
+        /// Longest wait for the result. Default: 10,000; at most 60,000.
+        timeout_ms: Option<u64>,
+        /// Session in which the write is applied only once.
+        session: Option<u64>,
+        /// Number of the write in its session.
+        seq: Option<u64>,
+    }
 }
 
 impl WriteOptions {
-    pub(super) fn take(query: &mut Query) -> Result<Self, ApiError> {
-        let timeout = query.take_time("timeout_ms", DEFAULT_TIMEOUT)?;
-        let session = match (query.take_number("session")?, query.take_number("seq")?) {
-            (Some(session), Some(seq)) => Some((SessionId(session), seq)),
-            (None, None) => None,
-            _ => {
-                return Err(ApiError::bad_request(
-                    "bad-parameter",
-                    "`session` and `seq` must be given together",
-                    "give both, with a new `seq` for each write, or neither",
-                ));
-            }
-        };
-        Ok(Self { timeout, session })
+    pub(super) fn check(&self) -> Result<(), ApiError> {
+        if self.session.is_some() == self.seq.is_some() {
+            return Ok(());
+        }
+        Err(ApiError::new(
+            codes::BAD_PARAMETER,
+            "`session` and `seq` must be given together",
+            "give both, with a new `seq` for each write, or neither",
+        ))
     }
 
     /// Handle for one write with these options.
-    pub(super) fn kv(self, cluster: &Cluster) -> Kv {
-        let kv = cluster.kv().with_timeout(self.timeout);
-        match self.session {
-            Some((session, seq)) => kv.with_id(session, seq),
+    pub(super) fn kv(&self, call: &Call) -> Kv {
+        let kv = call
+            .kv()
+            .with_timeout(time_limit(self.timeout_ms, DEFAULT_TIMEOUT));
+        match self.session.zip(self.seq) {
+            Some((session, seq)) => kv.with_id(SessionId(session), seq),
             None => kv,
         }
     }
@@ -228,6 +291,26 @@ struct KeyWrite {
 }
 
 impl KeyWrite {
+    /// Changes the key if it meets the conditions of the headers and of the parameter `if_revision`.
+    async fn run(self, revisions: Revisions, if_revision: Option<u64>, options: &WriteOptions) -> Answer {
+        let revisions = match if_revision {
+            Some(revision) => revisions.and(Revisions::only(revision)),
+            None => revisions,
+        };
+        match revisions {
+            Revisions::NoneOf(others) if others.is_empty() => self.always().await,
+            Revisions::NoneOf(others) => self.unless_at(others).await,
+            Revisions::OneOf(candidates) if options.session.is_some() && candidates.len() > 1 => {
+                Err(ApiError::new(
+                    codes::BAD_PARAMETER,
+                    "a write with `session` is one command, which compares with one tag",
+                    "give one tag in If-Match",
+                ))
+            }
+            Revisions::OneOf(candidates) => self.if_at(candidates).await,
+        }
+    }
+
     async fn always(self) -> Answer {
         match self.value {
             Some(value) => {
@@ -307,30 +390,74 @@ fn changed(revision: u64, lease: Option<LeaseId>, is_put: bool) -> Answer {
     Ok(response)
 }
 
-pub(crate) fn open_session(params: &mut Params<'_>) -> Prepared<SessionBody> {
-    let ttl_ms = params.query.take_number("ttl_ms")?;
+operation! {
+    /// Open a session, in which a repeated write is applied once.
+    OpenSession {
+        /// Time after which the unused session expires. Default: 60,000.
+        ttl_ms: Option<u64>,
+    }
+    POST "/v1/sessions" -> SessionBody;
+    tag: Keys, needs: Sessions, cost: CORE_WRITE, audit: "session.open";
+    answer: open_session
+}
+
+async fn open_session(OpenSession { ttl_ms }: OpenSession, call: Call) -> Result<SessionBody, ApiError> {
     let ttl = Duration::from_millis(ttl_ms.unwrap_or(DEFAULT_SESSION_TTL_MS));
-    answer(async move |api| {
-        let opened = api.cluster.kv().open_session(ttl).await;
-        let session = opened.map_err(errors::session)?.0;
-        Ok(SessionBody { session })
-    })
+    let opened = call.kv().open_session(ttl).await;
+    let session = opened.map_err(session_error)?.0;
+    Ok(SessionBody { session })
 }
 
-pub(crate) fn renew_session(params: &mut Params<'_>) -> Prepared<SessionBody> {
-    let session = params.id()?;
-    answer(async move |api| {
-        let renewed = api.cluster.kv().renew_session(SessionId(session)).await;
-        renewed.map_err(errors::session)?;
-        Ok(SessionBody { session })
-    })
+operation! {
+    /// Keep an unused session from expiring.
+    RenewSession {
+        /// Id of the session.
+        id: u64,
+    }
+    POST "/v1/sessions/{id}" -> SessionBody;
+    tag: Keys, needs: Sessions, cost: CORE_WRITE, audit: "session.renew";
+    answer: renew_session
 }
 
-pub(crate) fn close_session(params: &mut Params<'_>) -> Prepared<SessionBody> {
-    let session = params.id()?;
-    answer(async move |api| {
-        let closed = api.cluster.kv().close_session(SessionId(session)).await;
-        closed.map_err(errors::session)?;
-        Ok(SessionBody { session })
-    })
+async fn renew_session(
+    RenewSession { id: session }: RenewSession,
+    call: Call,
+) -> Result<SessionBody, ApiError> {
+    let renewed = call.kv().renew_session(SessionId(session)).await;
+    renewed.map_err(session_error)?;
+    Ok(SessionBody { session })
+}
+
+operation! {
+    /// Close a session before it expires.
+    CloseSession {
+        /// Id of the session.
+        id: u64,
+    }
+    DELETE "/v1/sessions/{id}" -> SessionBody;
+    tag: Keys, needs: Sessions, cost: CORE_WRITE, audit: "session.close";
+    answer: close_session
+}
+
+async fn close_session(
+    CloseSession { id: session }: CloseSession,
+    call: Call,
+) -> Result<SessionBody, ApiError> {
+    let closed = call.kv().close_session(SessionId(session)).await;
+    closed.map_err(session_error)?;
+    Ok(SessionBody { session })
+}
+
+/// Error of opening, renewing or closing a session. A session that has ended is not found. No write is lost: all three
+/// can be repeated.
+fn session_error(error: WriteError) -> ApiError {
+    match error {
+        WriteError::SessionLost { .. } => ApiError::new(
+            codes::SESSION_LOST,
+            "there is no such session: it has ended",
+            "open a new one: POST /v1/sessions",
+        )
+        .of_class(ErrorClass::NotFound),
+        error => error.into(),
+    }
 }

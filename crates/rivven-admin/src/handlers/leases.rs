@@ -1,11 +1,11 @@
 //! Leases, which delete their keys unless they are renewed.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::time::Duration;
 
-use hyper::StatusCode;
-use rivven_cluster::{Consistency, identity::Rights, keys::LeaseId, raft::features::RIVVEN_FEATURE};
+use rivven_cluster::{Consistency, keys::LeaseId};
+use rivven_types::codes;
 
-use super::{Api, Params, Prepared, answer, keys::WriteOptions};
+use super::{Call, keys::WriteOptions, operation::operation};
 use crate::{
     api::{LeaseIdBody, LeaseStateBody},
     error::ApiError,
@@ -14,79 +14,89 @@ use crate::{
 /// Default time to live.
 const DEFAULT_TTL_MS: u64 = 10_000;
 
-/// Feature level from which the cluster keeps a client with few keys to its own leases.
-const OWN_LEASES_LEVEL: u32 = 5;
-
-pub(crate) fn grant(params: &mut Params<'_>) -> Prepared<LeaseIdBody> {
-    let ttl = Duration::from_millis(params.query.take_number("ttl_ms")?.unwrap_or(DEFAULT_TTL_MS));
-    let options = WriteOptions::take(&mut params.query)?;
-    let record = params.record();
-    answer(async move |api| {
-        let lease = options.kv(&api.cluster).grant_lease(ttl).await?.0;
-        record.set(vec![("lease.grant", lease.to_string())]);
-        Ok(LeaseIdBody { lease })
-    })
-}
-
-pub(crate) fn show(params: &mut Params<'_>) -> Prepared<LeaseStateBody> {
-    let lease = params.id()?;
-    let rights = params.rights.clone();
-    answer(async move |api| {
-        let kv = api.cluster.kv();
-        let found = rights
-            .scope(kv.lease(LeaseId(lease), Consistency::Linearizable))
-            .await?;
-        let found = found.ok_or_else(|| {
-            let message = format!("there is no lease {lease}: it has expired or was revoked");
-            ApiError::not_found("lease-not-found", message, "grant a new one: POST /v1/leases")
-        })?;
-        Ok(LeaseStateBody {
-            lease,
-            ttl_ms: found.ttl_ms,
-            keys: found.keys,
-        })
-    })
-}
-
-pub(crate) fn renew(params: &mut Params<'_>) -> Prepared<LeaseIdBody> {
-    let lease = params.id()?;
-    let options = WriteOptions::take(&mut params.query)?;
-    let rights = params.rights.clone();
-    answer(async move |api| {
-        let kv = options.kv(&api.cluster);
-        rights.scope(kv.renew_lease(LeaseId(lease))).await?;
-        Ok(LeaseIdBody { lease })
-    })
-}
-
-pub(crate) fn revoke(params: &mut Params<'_>) -> Prepared<LeaseIdBody> {
-    let lease = params.id()?;
-    let options = WriteOptions::take(&mut params.query)?;
-    let rights = params.rights.clone();
-    answer(async move |api| {
-        check_owner_is_known(&api, &rights).await?;
-        let kv = options.kv(&api.cluster);
-        rights.scope(kv.revoke_lease(LeaseId(lease))).await?;
-        Ok(LeaseIdBody { lease })
-    })
-}
-
-/// Refuses a caller with few keys while the cluster would let it revoke the leases of others, and so delete their keys.
-async fn check_owner_is_known(api: &Api, rights: &Rights) -> Result<(), ApiError> {
-    let is_restricted = rights.keys().is_some();
-    if !is_restricted || api.checks_lease_owners.load(Ordering::Relaxed) {
-        return Ok(());
+operation! {
+    /// Create a lease for keys, locks and elections.
+    GrantLease {
+        /// Time to live. Default: 10,000.
+        ttl_ms: Option<u64>,
+        /// Time limit and session.
+        options: WriteOptions,
     }
-    let features = api.cluster.features().await?.features;
-    let level = features.get(RIVVEN_FEATURE).map_or(0, |levels| levels.finalized);
-    if level < OWN_LEASES_LEVEL {
-        return Err(ApiError::new(
-            StatusCode::CONFLICT,
-            "feature-not-finalized",
-            format!("a client with few keys can revoke leases from feature level {OWN_LEASES_LEVEL}"),
-            "let the lease expire, or upgrade every member and finalise the level",
-        ));
+    POST "/v1/leases" -> LeaseIdBody;
+    tag: Locks, needs: Sessions, cost: CORE_WRITE, audit: "lease.grant";
+    answer: grant, rules: |request, _| request.options.check()
+}
+
+async fn grant(GrantLease { ttl_ms, options }: GrantLease, call: Call) -> Result<LeaseIdBody, ApiError> {
+    let ttl = Duration::from_millis(ttl_ms.unwrap_or(DEFAULT_TTL_MS));
+    let lease = options.kv(&call).grant_lease(ttl).await?.0;
+    call.record.set(vec![("lease.grant", lease.to_string())]);
+    Ok(LeaseIdBody { lease })
+}
+
+operation! {
+    /// Read the time to live of a lease, and its number of keys.
+    Lease {
+        /// Id of the lease.
+        id: u64,
     }
-    api.checks_lease_owners.store(true, Ordering::Relaxed);
-    Ok(())
+    GET "/v1/leases/{id}" -> LeaseStateBody;
+    tag: Locks, needs: Sessions, cost: CORE_READ;
+    answer: show
+}
+
+async fn show(Lease { id: lease }: Lease, call: Call) -> Result<LeaseStateBody, ApiError> {
+    let found = call.kv().lease(LeaseId(lease), Consistency::Linearizable).await?;
+    let found = found.ok_or_else(|| {
+        let message = format!("there is no lease {lease}: it has expired or was revoked");
+        ApiError::new(
+            codes::LEASE_NOT_FOUND,
+            message,
+            "grant a new one: POST /v1/leases",
+        )
+    })?;
+    Ok(LeaseStateBody {
+        lease,
+        ttl_ms: found.ttl_ms,
+        keys: found.keys,
+    })
+}
+
+operation! {
+    /// Restart the time to live of a lease.
+    RenewLease {
+        /// Id of the lease.
+        id: u64,
+        /// Time limit and session.
+        options: WriteOptions,
+    }
+    POST "/v1/leases/{id}" -> LeaseIdBody;
+    tag: Locks, needs: Sessions, cost: CORE_WRITE, audit: "lease.renew";
+    answer: renew, rules: |request, _| request.options.check()
+}
+
+async fn renew(RenewLease { id: lease, options }: RenewLease, call: Call) -> Result<LeaseIdBody, ApiError> {
+    options.kv(&call).renew_lease(LeaseId(lease)).await?;
+    Ok(LeaseIdBody { lease })
+}
+
+operation! {
+    /// End a lease, which deletes its keys and releases its locks.
+    RevokeLease {
+        /// Id of the lease.
+        id: u64,
+        /// Time limit and session.
+        options: WriteOptions,
+    }
+    DELETE "/v1/leases/{id}" -> LeaseIdBody;
+    tag: Locks, needs: Sessions, cost: CORE_WRITE, audit: "lease.revoke";
+    answer: revoke, rules: |request, _| request.options.check()
+}
+
+async fn revoke(
+    RevokeLease { id: lease, options }: RevokeLease,
+    call: Call,
+) -> Result<LeaseIdBody, ApiError> {
+    options.kv(&call).revoke_lease(LeaseId(lease)).await?;
+    Ok(LeaseIdBody { lease })
 }

@@ -10,9 +10,10 @@ use futures_util::{StreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::{StatusCode, body::Frame};
 use rivven_cluster::transport::{FairLimit, FairPermit, FairShare};
+use rivven_types::codes;
 use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 
-use super::{Api, Prepared, caller, respond};
+use super::{Api, Call, caller};
 use crate::{
     error::{Answer, ApiError, Body, JSON, plain},
     pieces::{Pieces, Step, Writer, cut_off},
@@ -45,17 +46,23 @@ pub(crate) fn limit() -> FairLimit<String> {
 }
 
 /// Answers with the JSON that `write` writes.
-pub(super) fn listing<A, F>(write: impl FnOnce(Arc<Api>, Writer) -> F + Clone + Send + 'static) -> Prepared<A>
+pub(super) async fn listing<F>(call: Call, write: impl FnOnce(Arc<Api>, Writer) -> F + Clone) -> Answer
 where
     F: Future<Output = Written> + Send + 'static,
 {
-    respond(move |api, _| send(api.listings.clone(), move |out| write(api, out)))
+    let caller = call.caller();
+    let api = call.api;
+    send(api.listings.clone(), caller, move |out| write(api, out)).await
 }
 
 /// Answers with the JSON that `write` writes. A short listing needs no permit, and is sent with its length.
 ///
 /// Calls `write` again after a wait for a permit, so that waiting requests hold no snapshot.
-pub(super) async fn send<F>(limit: FairLimit<String>, write: impl FnOnce(Writer) -> F + Clone) -> Answer
+pub(super) async fn send<F>(
+    limit: FairLimit<String>,
+    caller: String,
+    write: impl FnOnce(Writer) -> F + Clone,
+) -> Answer
 where
     F: Future<Output = Written> + Send + 'static,
 {
@@ -67,11 +74,11 @@ where
             Some(Step::Done(whole)) => return Ok(plain(StatusCode::OK, JSON, whole?)),
             None => return Ok(plain(StatusCode::OK, JSON, "")),
         };
-        if let Some(permit) = awaited.or_else(|| limit.try_acquire(caller())) {
+        if let Some(permit) = awaited.or_else(|| limit.try_acquire(caller.clone())) {
             return Ok(plain(StatusCode::OK, JSON, "").map(|_| body(first, pieces, permit)));
         }
         drop((first, pieces));
-        let permit = timeout(PERMIT_TIMEOUT, limit.acquire(caller())).await;
+        let permit = timeout(PERMIT_TIMEOUT, limit.acquire(caller.clone())).await;
         awaited = Some(permit.map_err(|_| too_many())?);
     }
 }
@@ -112,8 +119,7 @@ async fn forward(mut pieces: Pieces<Written>, sender: mpsc::Sender<Step<Written>
 
 fn too_many() -> ApiError {
     ApiError::new(
-        StatusCode::SERVICE_UNAVAILABLE,
-        "too-many-listings",
+        codes::TOO_MANY_LISTINGS,
         format!(
             "this node sends at most {MAX_LISTINGS} long listings at once, {} to one caller (fixed limits), and none \
              ended within {PERMIT_TIMEOUT:?}",
@@ -137,7 +143,7 @@ mod tests {
 
     async fn ask(limit: &FairLimit<String>, snapshot: &Snapshot, pieces: usize) -> Result<Body, ApiError> {
         let snapshot = Arc::clone(snapshot);
-        let answer = send(limit.clone(), async move |mut out: Writer| {
+        let answer = send(limit.clone(), String::new(), async move |mut out: Writer| {
             for _ in 0..pieces {
                 snapshot.fetch_add(1, Ordering::Relaxed);
                 out.text(".".repeat(PIECE_BYTES));
@@ -202,7 +208,7 @@ mod tests {
             }
         };
         let (refused, ()) = tokio::join!(ask(&limit, &snapshot, 2), reading);
-        assert_eq!(refused.unwrap_err().body.code, "too-many-listings");
+        assert_eq!(refused.unwrap_err().body().code, "too-many-listings");
 
         assert!(!is_cut_off(ask(&limit, &snapshot, 2).await.unwrap()).await);
         let mut cut = 0;

@@ -8,96 +8,205 @@ use std::{future::pending, time::Duration};
 
 use bytes::Bytes;
 use data_encoding::BASE64;
-use hyper::StatusCode;
 use rivven_cluster::{
     Consistency, Kv, KvTxn, WriteError,
     keys::{
         CompareTarget, Comparison, KeyRange, KvCompare, KvOp, KvOpResult, KvUpdate, LeaseId, Lifetime,
         WatchFrom,
     },
-    locks::{ElectionWatch, LockError},
+    locks::ElectionWatch,
     transport::{FairPermit, admission::WatchMemory},
 };
 use rivven_cluster_client::kv::{QueueKeys, QueueKind};
+use rivven_types::codes;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
-    Params, Prepared, Raw, answer,
+    Call, Rules,
     long_poll::Wait,
+    operation::operation,
     partitions::changed,
-    respond,
     watch::{self, KEEP_ALIVE, NextText},
 };
 use crate::{
     api::{ChangedBody, ContenderBody, LockHolderBody},
-    error::{ApiError, ErrorBody, ok},
+    error::{Answer, ApiError, ErrorBody, ok},
     pieces::{Pieces, Writer},
+    query::{field::parameters, time_limit},
 };
 
 /// Pause after a failed watch, before the queue is read again.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-pub(crate) fn lock(params: &mut Params<'_>) -> Prepared<ContenderBody> {
-    acquire(params, QueueKind::Lock)
+parameters! {
+    /// Parameters of a request for a lock or a leadership.
+    Contention {
+        /// Lease of the contender, which it renews while it waits.
+        lease: u64,
+        /// Longest wait for the first place. Default: 0; at most 60,000.
+        wait_ms: Option<u64>,
+        /// Keep the place in the queue after the wait.
+        stay: bool,
+    }
 }
 
-pub(crate) fn unlock(params: &mut Params<'_>) -> Prepared<ChangedBody> {
-    release(params, QueueKind::Lock)
+operation! {
+    /// Take a lock or wait for it, and get its fencing token.
+    Lock {
+        /// Name of the lock.
+        name: String,
+        /// Lease and wait of the contender.
+        contention: Contention,
+    }
+    POST "/v1/locks/{*name}" -> ContenderBody;
+    tag: Locks, needs: ChangeKeys, cost: CORE_WRITE, audit: "key.put";
+    answer: lock, rules: |request, rules| request.contention.rules(QueueKind::Lock, &request.name, rules)
 }
 
-pub(crate) fn holder(params: &mut Params<'_>) -> Prepared<LockHolderBody> {
-    let queue = queue(params, QueueKind::Lock)?;
-    answer(async move |api| first(&queue, &api.cluster.kv()).await)
+async fn lock(Lock { name, contention }: Lock, call: Call) -> Result<ContenderBody, ApiError> {
+    acquire(
+        &call,
+        QueueKeys::new(QueueKind::Lock, &name)?,
+        contention,
+        Bytes::new(),
+    )
+    .await
 }
 
-pub(crate) fn campaign(params: &mut Params<'_>) -> Prepared<ContenderBody, Raw> {
-    acquire(params, QueueKind::Election)
+operation! {
+    /// Release a lock, or leave its queue.
+    Unlock {
+        /// Name of the lock.
+        name: String,
+        /// Lease of the contender.
+        lease: u64,
+    }
+    DELETE "/v1/locks/{*name}" -> ChangedBody;
+    tag: Locks, needs: ChangeKeys, cost: CORE_WRITE, audit: "key.delete";
+    answer: unlock, rules: |request, rules| release_rules(QueueKind::Lock, &request.name, request.lease, rules)
 }
 
-pub(crate) fn resign(params: &mut Params<'_>) -> Prepared<ChangedBody> {
-    release(params, QueueKind::Election)
+async fn unlock(Unlock { name, lease }: Unlock, call: Call) -> Result<ChangedBody, ApiError> {
+    release(&call, QueueKeys::new(QueueKind::Lock, &name)?, lease).await
+}
+
+operation! {
+    /// Read the fencing token of the holder of a lock.
+    LockHolder {
+        /// Name of the lock.
+        name: String,
+    }
+    GET "/v1/locks/{*name}" -> LockHolderBody;
+    tag: Locks, needs: ReadKeys, cost: CORE_READ, audit: "key.read";
+    answer: holder, rules: |request, rules| queue_rules(QueueKind::Lock, &request.name, rules)
+}
+
+async fn holder(LockHolder { name }: LockHolder, call: Call) -> Result<LockHolderBody, ApiError> {
+    first(&QueueKeys::new(QueueKind::Lock, &name)?, &call.kv()).await
+}
+
+operation! {
+    /// Run for leader with a value, and get the fencing token once elected.
+    Campaign {
+        /// Name of the election.
+        name: String,
+        /// Lease and wait of the contender.
+        contention: Contention,
+        /// Value to publish.
+        value: Bytes,
+    }
+    POST "/v1/elections/{*name}" -> ContenderBody;
+    tag: Locks, needs: ChangeKeys, cost: CORE_WRITE, audit: "key.put";
+    answer: campaign,
+    rules: |request, rules| request.contention.rules(QueueKind::Election, &request.name, rules)
+}
+
+async fn campaign(
+    Campaign {
+        name,
+        contention,
+        value,
+    }: Campaign,
+    call: Call,
+) -> Result<ContenderBody, ApiError> {
+    acquire(
+        &call,
+        QueueKeys::new(QueueKind::Election, &name)?,
+        contention,
+        value,
+    )
+    .await
+}
+
+operation! {
+    /// Give up the leadership or candidacy in an election.
+    Resign {
+        /// Name of the election.
+        name: String,
+        /// Lease of the contender.
+        lease: u64,
+    }
+    DELETE "/v1/elections/{*name}" -> ChangedBody;
+    tag: Locks, needs: ChangeKeys, cost: CORE_WRITE, audit: "key.delete";
+    answer: resign,
+    rules: |request, rules| release_rules(QueueKind::Election, &request.name, request.lease, rules)
+}
+
+async fn resign(Resign { name, lease }: Resign, call: Call) -> Result<ChangedBody, ApiError> {
+    release(&call, QueueKeys::new(QueueKind::Election, &name)?, lease).await
+}
+
+operation! {
+    /// Read or follow the leader of an election, or wait for another one (long poll).
+    ElectionLeader {
+        /// Name of the election.
+        name: String,
+        /// Wait until the token of the leader is another one. Default: 0, which stands for no leader.
+        known_token: Option<u64>,
+        /// Longest wait for another leader. Default: 0; at most 60,000.
+        wait_ms: Option<u64>,
+    }
+    GET "/v1/elections/{*name}" -> LockHolderBody as EVENT_STREAM[LockHolderBody, ErrorBody];
+    tag: Locks, needs: ReadKeys, cost: CORE_READ, audit: "key.read";
+    respond: leader, rules: leader_rules
 }
 
 /// Shows the leader, or follows it for a client that requests server-sent events.
-pub(crate) fn leader(params: &mut Params<'_>) -> Prepared<LockHolderBody> {
-    if !watch::is_requested(params) {
-        return poll_leader(params);
+async fn leader(request: ElectionLeader, call: Call) -> Answer {
+    if !call.follows {
+        return ok(&poll_leader(request, &call).await?);
     }
-    queue(params, QueueKind::Election)?;
-    let name = params.name()?;
-    respond(async move |api, _| {
-        let permit = watch::acquire_permit(&api)?;
-        let leaders = Leaders {
-            watch: api.cluster.election(name).watch()?,
-            memory: WatchMemory::of_caller(&api.admission),
-        };
-        Ok(watch::events(permit, watch::in_pieces(leaders, next_leader)))
-    })
+    let permit = watch::acquire_permit(&call)?;
+    let leaders = Leaders {
+        watch: call.api.cluster.election(request.name).watch()?,
+        memory: WatchMemory::of_caller(&call.api.admission, &call.rights),
+    };
+    Ok(watch::events(permit, watch::in_pieces(leaders, next_leader)))
 }
 
-/// Shows the leader once its token is not `known_token`, or after `wait_ms`. The token 0 stands for no leader.
-fn poll_leader(params: &mut Params<'_>) -> Prepared<LockHolderBody> {
-    let queue = queue(params, QueueKind::Election)?;
-    let name = params.name()?;
-    let known = params
-        .query
-        .take_number::<u64>("known_token")?
-        .filter(|token| *token != 0);
-    let wait = Wait::of(params)?;
-    answer(async move |api| {
-        let kv = api.cluster.kv();
-        let leader = first(&queue, &kv).await?;
-        if leader.token != known || wait.is_zero() {
-            return Ok(leader);
-        }
-        let mut leaders = api.cluster.election(name).watch()?;
-        let change = async {
-            while leaders.next().await?.map(|leader| leader.token) == known {}
-            Ok(())
-        };
-        wait.until(&api, change).await?;
-        first(&queue, &kv).await
-    })
+fn leader_rules(request: &ElectionLeader, rules: &mut Rules) -> Result<(), ApiError> {
+    let queue = QueueKeys::new(QueueKind::Election, &request.name)?;
+    rules.polls(queue.prefix().to_owned(), request.wait_ms);
+    Ok(())
+}
+
+/// Shows the leader once its token is not `known_token`, or after `wait_ms`.
+async fn poll_leader(request: ElectionLeader, call: &Call) -> Result<LockHolderBody, ApiError> {
+    let queue = QueueKeys::new(QueueKind::Election, &request.name)?;
+    let known = request.known_token.filter(|token| *token != 0);
+    let wait = Wait::of(request.wait_ms);
+    let kv = call.kv();
+    let leader = first(&queue, &kv).await?;
+    if leader.token != known || wait.is_zero() {
+        return Ok(leader);
+    }
+    let mut leaders = call.api.cluster.election(request.name).watch()?;
+    let change = async {
+        while leaders.next().await?.map(|leader| leader.token) == known {}
+        Ok(())
+    };
+    wait.until(call, change).await?;
+    first(&queue, &kv).await
 }
 
 /// Watch of the leader, with the memory of its candidates and of its last text.
@@ -121,13 +230,12 @@ impl Leaders {
         if self.memory.try_set(self.watch.kept_bytes() + text.capacity()) {
             return Ok(text);
         }
-        let end = ErrorBody {
-            code: "overloaded".to_owned(),
-            message: "the watches of this caller have used up their share of the node's memory budget"
-                .to_owned(),
-            remedy: "end the watches that are read slowly, and begin a new watch".to_owned(),
-        };
-        Err(watch::event("end", None::<u64>, &end))
+        let end = ApiError::new(
+            codes::OVERLOADED,
+            "the watches of this caller have used up their share of the node's memory budget",
+            "end the watches that are read slowly, and begin a new watch",
+        );
+        Err(watch::event("end", None::<u64>, &end.body()))
     }
 }
 
@@ -141,11 +249,26 @@ fn next_leader(mut leaders: Leaders) -> NextText<Leaders> {
     })
 }
 
-/// Keys of the queue that the path names. The request needs the permission for them.
-fn queue(params: &mut Params<'_>, kind: QueueKind) -> Result<QueueKeys, ApiError> {
-    let queue = QueueKeys::new(kind, &params.name()?)?;
-    params.rules.keys = queue.prefix().to_owned();
+/// Requires the permission for the keys of a queue, and returns them.
+fn queue_rules(kind: QueueKind, name: &str, rules: &mut Rules) -> Result<QueueKeys, ApiError> {
+    let queue = QueueKeys::new(kind, name)?;
+    rules.keys = queue.prefix().to_owned();
     Ok(queue)
+}
+
+fn release_rules(kind: QueueKind, name: &str, lease: u64, rules: &mut Rules) -> Result<(), ApiError> {
+    let key = queue_rules(kind, name, rules)?.key(lease.into());
+    rules.record.set(vec![("key.delete", key)]);
+    Ok(())
+}
+
+impl Contention {
+    fn rules(&self, kind: QueueKind, name: &str, rules: &mut Rules) -> Result<(), ApiError> {
+        let queue = QueueKeys::new(kind, name)?;
+        rules.polls(queue.prefix().to_owned(), self.wait_ms);
+        rules.record.set(vec![("key.put", queue.key(self.lease.into()))]);
+        Ok(())
+    }
 }
 
 async fn first(queue: &QueueKeys, kv: &Kv) -> Result<LockHolderBody, ApiError> {
@@ -162,40 +285,35 @@ fn holder_body(holder: Option<(u64, &Bytes)>) -> LockHolderBody {
     }
 }
 
-fn release(params: &mut Params<'_>, kind: QueueKind) -> Prepared<ChangedBody> {
-    let key = queue(params, kind)?.key(params.query.require_number::<u64>("lease")?.into());
-    params.record().set(vec![("key.delete", key.clone())]);
-    answer(async move |api| Ok(changed(api.cluster.kv().delete(key).await?)))
+async fn release(call: &Call, queue: QueueKeys, lease: u64) -> Result<ChangedBody, ApiError> {
+    Ok(changed(call.kv().delete(queue.key(lease.into())).await?))
 }
 
-fn acquire<Q: 'static>(params: &mut Params<'_>, kind: QueueKind) -> Prepared<ContenderBody, Q> {
-    let queue = queue(params, kind)?;
-    let lease = params.query.require_number::<u64>("lease")?;
-    let wait = params.query.take_time("wait_ms", Duration::ZERO)?;
-    let stays = params.query.take_flag("stay")?;
-    let key = queue.key(lease.into());
-    params.rules.waits = !wait.is_zero();
-    params.record().set(vec![("key.put", key.clone())]);
-    respond(async move |api, input| {
-        let permit = (!wait.is_zero()).then(|| watch::acquire_permit(&api));
-        let contender = Contender {
-            kv: api.cluster.kv(),
-            queue,
-            key,
-            permit: permit.transpose()?,
-            deadline: Instant::now() + wait,
-            stays,
-        };
-        let token = contender.join(LeaseId(lease), input.body).await?;
-        let token = match contender.wait(token).await.map_err(may_be_queued)? {
-            WaitOutcome::First => Some(token),
-            WaitOutcome::Waiting => None,
-            WaitOutcome::Left => return Err(held()),
-            WaitOutcome::Lost => return Err(lost()),
-        };
-        let key = contender.key;
-        ok(&ContenderBody { key, token })
-    })
+async fn acquire(
+    call: &Call,
+    queue: QueueKeys,
+    contention: Contention,
+    value: Bytes,
+) -> Result<ContenderBody, ApiError> {
+    let wait = time_limit(contention.wait_ms, Duration::ZERO);
+    let permit = (!wait.is_zero()).then(|| watch::acquire_permit(call));
+    let contender = Contender {
+        kv: call.kv(),
+        key: queue.key(contention.lease.into()),
+        queue,
+        permit: permit.transpose()?,
+        deadline: Instant::now() + wait,
+        stays: contention.stay,
+    };
+    let token = contender.join(LeaseId(contention.lease), value).await?;
+    let token = match contender.wait(token).await.map_err(may_be_queued)? {
+        WaitOutcome::First => Some(token),
+        WaitOutcome::Waiting => None,
+        WaitOutcome::Left => return Err(held()),
+        WaitOutcome::Lost => return Err(lost()),
+    };
+    let key = contender.key;
+    Ok(ContenderBody { key, token })
 }
 
 /// Place of a caller in a queue, during one request.
@@ -308,17 +426,15 @@ impl Contender {
 /// Failure after the key was created, which a status that means "not done" would hide.
 fn may_be_queued(error: ApiError) -> ApiError {
     ApiError::new(
-        StatusCode::GATEWAY_TIMEOUT,
-        "unknown-outcome",
-        format!("the caller has joined the queue, but {}", error.body.message),
+        codes::UNKNOWN_OUTCOME,
+        format!("the caller has joined the queue, but {}", error.explanation.cause),
         "repeat the request with the same lease on any node, or revoke the lease",
     )
 }
 
 fn held() -> ApiError {
     ApiError::new(
-        StatusCode::CONFLICT,
-        "lock-held",
+        codes::LOCK_HELD,
         "another contender holds the lock, and the caller has left the queue",
         "wait with ?wait_ms=, and keep the place between requests with ?stay=true",
     )
@@ -326,20 +442,8 @@ fn held() -> ApiError {
 
 fn lost() -> ApiError {
     ApiError::new(
-        StatusCode::CONFLICT,
-        "lock-lost",
+        codes::LOCK_LOST,
         "the caller has lost its place in the queue: its lease has ended, or its key was deleted",
         "ask again with a new lease, and renew it while you wait",
     )
-}
-
-impl From<LockError> for ApiError {
-    fn from(error: LockError) -> Self {
-        let status = match error {
-            LockError::Read(error) => return error.into(),
-            LockError::InvalidName { .. } => StatusCode::BAD_REQUEST,
-            _ => StatusCode::SERVICE_UNAVAILABLE,
-        };
-        Self::explained(status, error.code(), &error.to_string(), "repeat the request")
-    }
 }

@@ -7,18 +7,18 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use hyper::StatusCode;
 use rivven_cluster::{
     Consistency,
     keys::{KeyRange, KvEvent, KvUpdate, KvWatchError, WatchFrom},
 };
 use tokio::time::sleep;
 
-use super::{Api, Params, Prepared, key_json, key_updates::KeyUpdates, listing, respond, watch};
+use super::{Call, key_json, key_updates::KeyUpdates, listing, operation::operation, watch};
 use crate::{
     api::PolledChangesBody,
-    error::{ApiError, ErrorBody},
+    error::{Answer, ApiError},
     pieces::Writer,
+    query::time_limit,
 };
 
 /// Remedy that the error message gives if a poll asks for a compacted revision or a future revision.
@@ -29,11 +29,9 @@ const BEGIN_AGAIN: &str = "list the keys with GET /v1/kv, and continue after the
 pub(super) struct Wait(Duration);
 
 impl Wait {
-    /// Takes the parameter `wait_ms`.
-    pub(super) fn of(params: &mut Params<'_>) -> Result<Self, ApiError> {
-        let time = params.query.take_time("wait_ms", Duration::ZERO)?;
-        params.rules.waits = !time.is_zero();
-        Ok(Self(time))
+    /// Wait of the parameter `wait_ms`.
+    pub(super) fn of(wait_ms: Option<u64>) -> Self {
+        Self(time_limit(wait_ms, Duration::ZERO))
     }
 
     pub(super) const fn is_zero(self) -> bool {
@@ -46,10 +44,10 @@ impl Wait {
     /// permit in favor of another caller, the wait ends early and also returns `None`.
     pub(super) async fn until<T>(
         self,
-        api: &Api,
+        call: &Call,
         change: impl Future<Output = Result<T, KvWatchError>>,
     ) -> Result<Option<T>, ApiError> {
-        let permit = watch::acquire_permit(api)?;
+        let permit = watch::acquire_permit(call)?;
         tokio::select! {
             biased;
             changed = change => changed.map(Some).map_err(|error| failed(&error)),
@@ -59,36 +57,52 @@ impl Wait {
     }
 }
 
-/// Long poll for changes of keys. Answers as soon as there are changes at or after `from_revision`.
-pub(crate) fn changes(params: &mut Params<'_>) -> Prepared<PolledChangesBody> {
-    let prefix = params.query.take("prefix").unwrap_or_default();
-    let from: u64 = params.query.require_number("from_revision")?;
-    let wait = Wait::of(params)?;
-    params.rules.keys = prefix.clone();
-    respond(async move |api, _| {
-        let kv = api.cluster.kv();
-        let range = KeyRange::prefix(prefix);
-        let current = kv
-            .range(&range, None, 0, Consistency::Linearizable)
-            .await?
-            .revision;
-        if from > current.saturating_add(1) {
-            let ErrorBody { code, message, .. } = watch::future_revision(current);
-            return Err(ApiError::new(StatusCode::NOT_FOUND, &code, message, BEGIN_AGAIN));
-        }
-        let mut watch = KeyUpdates::new(&api, range, WatchFrom::Revision(from))?;
-        let events = Arc::new(match wait.until(&api, watch.next()).await? {
-            Some(KvUpdate::Changes { events }) => events,
-            _ => Vec::new(),
-        });
-        let next = watch.next_revision().unwrap_or(from);
-        let memory = Arc::new(watch.into_memory());
-        let write = async move |out| {
-            let _memory = memory;
-            write(out, events, next).await
-        };
-        listing::send(api.listings.clone(), write).await
-    })
+operation! {
+    /// Wait for changes of the keys with a prefix (long poll).
+    PollChanges {
+        /// Prefix of the keys. Default: all keys.
+        prefix: Option<String>,
+        /// First revision of interest.
+        from_revision: u64,
+        /// Longest wait for a change. Default: 0; at most 60,000.
+        wait_ms: Option<u64>,
+    }
+    GET "/v1/changes" -> PolledChangesBody;
+    tag: Keys, needs: ReadKeys, cost: CORE_READ, audit: "key.read";
+    respond: changes,
+    rules: |request, rules| rules.polls(request.prefix.clone().unwrap_or_default(), request.wait_ms)
+}
+
+/// Answers as soon as there are changes at or after `from_revision`.
+async fn changes(
+    PollChanges {
+        prefix,
+        from_revision: from,
+        wait_ms,
+    }: PollChanges,
+    call: Call,
+) -> Answer {
+    let kv = call.kv();
+    let range = KeyRange::prefix(prefix.unwrap_or_default());
+    let current = kv
+        .range(&range, None, 0, Consistency::Linearizable)
+        .await?
+        .revision;
+    if from > current.saturating_add(1) {
+        return Err(watch::future_revision(current).with_remedy(BEGIN_AGAIN));
+    }
+    let mut watch = KeyUpdates::new(&call, range, WatchFrom::Revision(from))?;
+    let events = Arc::new(match Wait::of(wait_ms).until(&call, watch.next()).await? {
+        Some(KvUpdate::Changes { events }) => events,
+        _ => Vec::new(),
+    });
+    let next = watch.next_revision().unwrap_or(from);
+    let memory = Arc::new(watch.into_memory());
+    let write = async move |out| {
+        let _memory = memory;
+        write(out, events, next).await
+    };
+    listing::send(call.api.listings.clone(), call.caller(), write).await
 }
 
 /// Writes a [`PolledChangesBody`].
@@ -107,12 +121,8 @@ async fn write(mut out: Writer, events: Arc<Vec<KvEvent>>, next: u64) -> Result<
 }
 
 fn failed(error: &KvWatchError) -> ApiError {
-    let (status, remedy) = match error {
-        KvWatchError::Compacted { .. } => (StatusCode::GONE, BEGIN_AGAIN),
-        _ => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "repeat the request at another node",
-        ),
-    };
-    ApiError::new(status, error.code(), watch::ended(error).message, remedy)
+    watch::ended(error).with_remedy(match error {
+        KvWatchError::Compacted { .. } => BEGIN_AGAIN,
+        _ => "repeat the request at another node",
+    })
 }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use rivven_cluster::{
+    identity::Rights,
     topics::{AssignmentWatch, PartitionMap},
     transport::admission::{Admission, WatchMemory},
 };
@@ -42,12 +43,12 @@ pub(super) struct MapMemory {
 }
 
 impl MapMemory {
-    /// Creates the memory of a watch of the current request, whose caller has the name `caller`.
-    pub(super) fn new(reservations: &MapReservations, admission: &Admission, caller: String) -> Self {
+    /// Creates the memory of a watch of the caller with `rights`.
+    pub(super) fn new(reservations: &MapReservations, admission: &Admission, rights: &Rights) -> Self {
         Self {
             reservations: reservations.clone(),
-            caller,
-            own: WatchMemory::of_caller(admission),
+            caller: rights.name().to_owned(),
+            own: WatchMemory::of_caller(admission, rights),
             held: None,
         }
     }

@@ -9,132 +9,222 @@ use rivven_cluster::{
         MembershipPlan, MembershipView, QuorumState, StepBlocker,
     },
 };
+use rivven_types::{Explain as _, codes};
 
-use super::{Params, Prepared, answer, respond};
+use super::{Api, Call, Rules, operation::operation};
 use crate::{
     access::permission::Permission,
     api::{
         MemberChangedBody, MemberPlanBody, MemberStepBody, MemberWaitBody, MembershipBody,
         MembershipMemberBody, QuorumBody,
     },
-    error::{ApiError, ok},
-    query::Query,
+    error::{Answer, ApiError, ok},
+    query::{field::parameters, time_limit},
 };
 
 /// Default time to wait for the end of a change.
 const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 
-pub(crate) fn list(_: &mut Params<'_>) -> Prepared<MembershipBody> {
-    answer(async |api| {
-        let view = api.cluster.membership().await?;
-        Ok(MembershipBody {
-            leader: view.leader,
-            term: view.term,
-            index: view.index,
-            quorum: quorum(&view.quorum),
-            members: view.members.into_iter().map(member).collect(),
-            named: view.named.into_iter().collect(),
-            removed: view.removed.into_iter().collect(),
-            next: view.next.as_ref().map(step),
-            waits: waits(&view.holds),
-        })
+operation! {
+    /// List the members according to the Raft leader, with pending changes.
+    Membership
+    GET "/v1/membership" -> MembershipBody;
+    tag: Nodes, needs: View, cost: CORE_READ;
+    answer: list
+}
+
+async fn list(_: Membership, Call { api, .. }: Call) -> Result<MembershipBody, ApiError> {
+    let view = api.cluster.membership().await?;
+    Ok(MembershipBody {
+        leader: view.leader,
+        term: view.term,
+        index: view.index,
+        quorum: quorum(&view.quorum),
+        members: view.members.into_iter().map(member).collect(),
+        named: view.named.into_iter().collect(),
+        removed: view.removed.into_iter().collect(),
+        next: view.next.as_ref().map(step),
+        waits: waits(&view.holds),
     })
 }
 
-pub(crate) fn add(params: &mut Params<'_>) -> Prepared<MemberChangedBody> {
-    let roles = [MemberRole::Auto, MemberRole::Voter, MemberRole::Observer];
-    let roles = roles.map(|role| (role.as_str(), role));
-    let node = params.id()?;
-    let role = params.query.take_choice("role", &roles)?;
-    change(MemberChange::Add { node, role }, params)
-}
-
-pub(crate) fn replace(params: &mut Params<'_>) -> Prepared<MemberChangedBody> {
-    change(MemberChange::Replace { node: params.id()? }, params)
-}
-
-pub(crate) fn promote(params: &mut Params<'_>) -> Prepared<MemberChangedBody> {
-    change(MemberChange::Promote { node: params.id()? }, params)
-}
-
-pub(crate) fn demote(params: &mut Params<'_>) -> Prepared<MemberChangedBody> {
-    change(MemberChange::Demote { node: params.id()? }, params)
-}
-
-fn change(change: MemberChange, params: &mut Params<'_>) -> Prepared<MemberChangedBody> {
-    match asked(&mut params.query)? {
-        (true, options) => plan_only(change, options, params),
-        (false, options) => apply(change, options),
+parameters! {
+    /// Parameters of every change of the membership.
+    ChangeOptions {
+        /// Only list the steps of the change. A viewer may ask for this.
+        plan: bool,
+        /// Reason to make the change although a safety check refuses it.
+        force: Option<String>,
+        /// Longest wait for the end of the change. Default: 30,000; at most 60,000.
+        wait_ms: Option<u64>,
     }
 }
 
-/// Whether the request only plans the change, and its options.
-fn asked(query: &mut Query) -> Result<(bool, MemberOptions), ApiError> {
-    let plan_only = query.take_flag("plan")?;
-    let options = MemberOptions {
-        force: query.take("force"),
-        wait: query.take_time("wait_ms", DEFAULT_WAIT)?,
-    };
-    Ok((plan_only, options))
+impl ChangeOptions {
+    /// A plan changes nothing, so viewers may ask for it.
+    const fn rules(&self, rules: &mut Rules) {
+        if self.plan {
+            rules.needs = Permission::View;
+        }
+    }
+
+    fn of_change(self) -> MemberOptions {
+        MemberOptions {
+            force: self.force,
+            wait: time_limit(self.wait_ms, DEFAULT_WAIT),
+        }
+    }
 }
 
-/// Answers with a [`MemberPlanBody`] in place of the declared body. It changes nothing, so viewers may ask for it.
-fn plan_only(
-    change: MemberChange,
-    options: MemberOptions,
-    params: &mut Params<'_>,
-) -> Prepared<MemberChangedBody> {
-    params.rules.needs = Permission::View;
-    respond(async move |api, _| {
-        let planned = api.cluster.plan_membership(Some(change), options.force).await?;
-        ok(&plan(&planned))
-    })
+operation! {
+    /// Readmit a removed node, or set the role of a new one.
+    AddMember {
+        /// Id of the node.
+        id: NodeId,
+        /// Role that overrides the one in the configuration of the node.
+        role: Option<MemberRole>,
+        /// Plan, force and wait.
+        options: ChangeOptions,
+    }
+    POST "/v1/members/{id}" -> MemberChangedBody | MemberPlanBody;
+    tag: Nodes, needs: Manage, cost: CORE_WRITE, audit: "member.add";
+    respond: add, rules: |request, rules| request.options.rules(rules)
 }
 
-fn apply(change: MemberChange, options: MemberOptions) -> Prepared<MemberChangedBody> {
-    answer(async move |api| Ok(changed(&api.cluster.change_membership(change, options).await?)))
+async fn add(
+    AddMember {
+        id: node,
+        role,
+        options,
+    }: AddMember,
+    Call { api, .. }: Call,
+) -> Answer {
+    change(&api, MemberChange::Add { node, role }, options).await
+}
+
+operation! {
+    /// Replace the lost data directory of a member by a new one.
+    ReplaceMember {
+        /// Id of the node.
+        id: NodeId,
+        /// Plan, force and wait.
+        options: ChangeOptions,
+    }
+    POST "/v1/members/{id}/replace" -> MemberChangedBody | MemberPlanBody;
+    tag: Nodes, needs: Manage, cost: CORE_WRITE, audit: "member.replace";
+    respond: replace, rules: |request, rules| request.options.rules(rules)
+}
+
+async fn replace(ReplaceMember { id: node, options }: ReplaceMember, Call { api, .. }: Call) -> Answer {
+    change(&api, MemberChange::Replace { node }, options).await
+}
+
+operation! {
+    /// Make a member a voter.
+    PromoteMember {
+        /// Id of the node.
+        id: NodeId,
+        /// Plan, force and wait.
+        options: ChangeOptions,
+    }
+    POST "/v1/members/{id}/promote" -> MemberChangedBody | MemberPlanBody;
+    tag: Nodes, needs: Manage, cost: CORE_WRITE, audit: "member.promote";
+    respond: promote, rules: |request, rules| request.options.rules(rules)
+}
+
+async fn promote(PromoteMember { id: node, options }: PromoteMember, Call { api, .. }: Call) -> Answer {
+    change(&api, MemberChange::Promote { node }, options).await
+}
+
+operation! {
+    /// Make a member an observer.
+    DemoteMember {
+        /// Id of the node.
+        id: NodeId,
+        /// Plan, force and wait.
+        options: ChangeOptions,
+    }
+    POST "/v1/members/{id}/demote" -> MemberChangedBody | MemberPlanBody;
+    tag: Nodes, needs: Manage, cost: CORE_WRITE, audit: "member.demote";
+    respond: demote, rules: |request, rules| request.options.rules(rules)
+}
+
+async fn demote(DemoteMember { id: node, options }: DemoteMember, Call { api, .. }: Call) -> Answer {
+    change(&api, MemberChange::Demote { node }, options).await
+}
+
+async fn change(api: &Api, change: MemberChange, options: ChangeOptions) -> Answer {
+    if options.plan {
+        return ok(&plan(
+            &api.cluster.plan_membership(Some(change), options.force).await?,
+        ));
+    }
+    ok(&changed(
+        &api.cluster.change_membership(change, options.of_change()).await?,
+    ))
+}
+
+operation! {
+    /// Remove a member from the cluster.
+    RemoveMember {
+        /// Id of the node.
+        id: NodeId,
+        /// Also revoke the certificates of the node. Needs the role `admin`.
+        revoke: bool,
+        /// Plan, force and wait.
+        options: ChangeOptions,
+    }
+    DELETE "/v1/members/{id}" -> MemberChangedBody | MemberPlanBody;
+    tag: Nodes, needs: Manage, cost: CORE_WRITE, audit: "member.remove";
+    respond: remove, rules: removal_rules
 }
 
 /// Removes a node, with `revoke=true` together with its certificates. Everything is checked before anything is changed.
-pub(crate) fn remove(params: &mut Params<'_>) -> Prepared<MemberChangedBody> {
-    let node = params.id()?;
-    let revokes = params.query.take_flag("revoke")?;
+async fn remove(
+    RemoveMember {
+        id: node,
+        revoke,
+        options,
+    }: RemoveMember,
+    Call { api, .. }: Call,
+) -> Answer {
     let removal = MemberChange::Remove { node };
-    let options = match asked(&mut params.query)? {
-        (true, options) => return plan_only(removal, options, params),
-        (false, options) if !revokes => return apply(removal, options),
-        (false, options) => options,
+    if options.plan || !revoke {
+        return change(&api, removal, options).await;
+    }
+    api.cluster.check_revoke_removed(node)?;
+    let view = api.cluster.membership().await?;
+    let changed = if view.removed.contains(&node) {
+        nothing_to_remove(&view)
+    } else {
+        let removed = api.cluster.change_membership(removal, options.of_change()).await;
+        changed(&removed.map_err(|error| not_removed(node, error))?)
     };
-    params.rules.needs = Permission::Administer;
-    answer(async move |api| {
-        api.cluster.check_revoke_removed(node).await?;
-        let view = api.cluster.membership().await?;
-        let changed = if view.removed.contains(&node) {
-            nothing_to_remove(&view)
-        } else {
-            let removed = api.cluster.change_membership(removal, options).await;
-            changed(&removed.map_err(|error| not_removed(node, error))?)
-        };
-        if changed.finished {
-            let revoked = api.cluster.revoke_removed(node, "the node was removed").await;
-            revoked.map_err(|error| {
-                let mut error = ApiError::from(error);
-                error.body.message = format!("node {node} is removed, but {}", error.body.message);
-                error.body.remedy = format!("run `rivven-node cert revoke --node {node}`");
-                error
-            })?;
-        }
-        Ok(changed)
-    })
+    if changed.finished {
+        let revoked = api.cluster.revoke_removed(node, "the node was removed").await;
+        revoked.map_err(|error| {
+            let error = error.explain().after(format!("node {node} is removed, but "));
+            error.with_remedy(format!("run `rivven-node cert revoke --node {node}`"))
+        })?;
+    }
+    ok(&changed)
+}
+
+const fn removal_rules(request: &RemoveMember, rules: &mut Rules) {
+    if request.revoke {
+        rules.needs = Permission::Administer;
+    }
+    request.options.rules(rules);
 }
 
 /// Failed removal, after which nothing is revoked.
 fn not_removed(node: NodeId, error: MembershipError) -> ApiError {
-    let mut error = ApiError::from(error);
-    if error.body.code == "unknown-member" {
-        error.body.remedy = format!("revoke its certificates with `rivven-node cert revoke --node {node}`");
+    if error.code() != codes::UNKNOWN_MEMBER {
+        return error.into();
     }
-    error
+    ApiError::from(error).with_remedy(format!(
+        "revoke its certificates with `rivven-node cert revoke --node {node}`"
+    ))
 }
 
 /// Answer for a node that was removed before.

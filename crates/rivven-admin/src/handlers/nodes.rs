@@ -5,34 +5,45 @@ use std::collections::BTreeMap;
 use hyper::StatusCode;
 use rivven_cluster::{
     Cluster, NodeId,
-    partition::LEVEL_2_KEYS,
     topics::{PartitionMap, SettingKey},
 };
 
-use super::{
-    Params, Prepared, Raw, answer, answer_to, listing::listing, paging::PageQuery, partitions::changed,
-    respond,
-};
+use super::{Call, listing::listing, operation::operation, paging::Paging, partitions::changed};
 use crate::{
     api::{
         ChangedBody, ConfigureBody, NodeBody, NodesBody, RingBody, RingShareBody, SettingBody, SettingsBody,
     },
-    error::plain,
+    error::{Answer, ApiError, SVG, plain},
+    query::field::Json,
+    schema::Raw,
 };
 
-pub(crate) fn list(params: &mut Params<'_>) -> Prepared<NodesBody> {
-    let page = PageQuery::take(&mut params.query, "the id of a node")?;
-    params.rules.shows_partition_map = true;
-    listing(async move |api, out| {
+/// Setting that is listed only while leaders of partitions have leases.
+const LEADER_LEASE: &str = "leader-lease-ms";
+
+operation! {
+    /// List the registered nodes, with their zones, weights and numbers of replicas.
+    Nodes {
+        /// Page, in order of ids.
+        paging: Paging<NodeId>,
+    }
+    GET "/v1/nodes" -> NodesBody;
+    tag: Nodes, needs: View, cost: CORE_READ, etag: PartitionMap;
+    respond: list
+}
+
+async fn list(Nodes { paging: page }: Nodes, call: Call) -> Answer {
+    listing(call, async move |api, out| {
         let map = api.cluster.partitions().assignments();
         let mut out = page.begin(out);
         out.field("generation", &map.generation());
         out.list("nodes", nodes(&map, &page)).await;
         Ok(out.finish())
     })
+    .await
 }
 
-fn nodes(map: &PartitionMap, page: &PageQuery<NodeId>) -> impl Iterator<Item = NodeBody> + Send {
+fn nodes(map: &PartitionMap, page: &Paging<NodeId>) -> impl Iterator<Item = NodeBody> + Send {
     map.nodes().filter(|node| page.admits(&node.id())).map(|node| {
         let id = node.id();
         let said = &node.registration;
@@ -55,46 +66,93 @@ fn nodes(map: &PartitionMap, page: &PageQuery<NodeId>) -> impl Iterator<Item = N
     })
 }
 
-pub(crate) fn set_weight(params: &mut Params<'_>) -> Prepared<ChangedBody> {
-    change_weight(params.id()?, Some(params.query.require_number("percent")?))
+operation! {
+    /// Set the share of a node in replicas and leaders.
+    SetWeight {
+        /// Id of the node.
+        id: NodeId,
+        /// Share of replicas and leaders: 100 is normal, and 0 drains the node gradually.
+        percent: u16,
+    }
+    PUT "/v1/nodes/{id}/weight" -> ChangedBody;
+    tag: Nodes, needs: Manage, cost: CORE_WRITE, audit: "node.weight";
+    answer: set_weight
 }
 
-/// Resets the weight of a node to the configured one.
-pub(crate) fn reset_weight(params: &mut Params<'_>) -> Prepared<ChangedBody> {
-    change_weight(params.id()?, None)
+async fn set_weight(
+    SetWeight { id, percent }: SetWeight,
+    Call { api, .. }: Call,
+) -> Result<ChangedBody, ApiError> {
+    Ok(changed(
+        api.cluster.partitions().set_weight(id, Some(percent)).await?,
+    ))
 }
 
-fn change_weight(node: NodeId, percent: Option<u16>) -> Prepared<ChangedBody> {
-    answer(async move |api| Ok(changed(api.cluster.partitions().set_weight(node, percent).await?)))
+operation! {
+    /// Restore the configured weight of a node.
+    ResetWeight {
+        /// Id of the node.
+        id: NodeId,
+    }
+    DELETE "/v1/nodes/{id}/weight" -> ChangedBody;
+    tag: Nodes, needs: Manage, cost: CORE_WRITE, audit: "node.weight";
+    answer: reset_weight
 }
 
-pub(crate) fn ring(_: &mut Params<'_>) -> Prepared<RingBody> {
-    answer(async |api| {
-        let ring = api.cluster.ring()?.snapshot();
-        let shares = ring.shares();
-        let nodes = shares.iter().map(|(node, share)| RingShareBody {
-            name: node.name().to_string(),
-            weight: node.weight().as_percent(),
-            share: *share,
-        });
-        Ok(RingBody {
-            spec: ring.spec().number(),
-            virtual_nodes: ring.virtual_nodes(),
-            fingerprint: format!("{:016x}", ring.fingerprint()),
-            nodes: nodes.collect(),
-        })
+async fn reset_weight(
+    ResetWeight { id }: ResetWeight,
+    Call { api, .. }: Call,
+) -> Result<ChangedBody, ApiError> {
+    Ok(changed(api.cluster.partitions().set_weight(id, None).await?))
+}
+
+operation! {
+    /// Read the shares of the active nodes in the hash ring.
+    Ring
+    GET "/v1/ring" -> RingBody;
+    tag: Nodes, needs: View, cost: CORE_READ;
+    answer: ring
+}
+
+async fn ring(_: Ring, Call { api, .. }: Call) -> Result<RingBody, ApiError> {
+    let ring = api.cluster.ring()?.snapshot();
+    let shares = ring.shares();
+    let nodes = shares.iter().map(|(node, share)| RingShareBody {
+        name: node.name().to_string(),
+        weight: node.weight().as_percent(),
+        share: *share,
+    });
+    Ok(RingBody {
+        spec: ring.spec().number(),
+        virtual_nodes: ring.virtual_nodes(),
+        fingerprint: format!("{:016x}", ring.fingerprint()),
+        nodes: nodes.collect(),
     })
 }
 
-pub(crate) fn ring_svg(_: &mut Params<'_>) -> Prepared<Raw> {
-    respond(async |api, _| {
-        let ring = api.cluster.ring()?.snapshot();
-        Ok(plain(StatusCode::OK, "image/svg+xml", ring.svg()))
-    })
+operation! {
+    /// Draw the hash ring.
+    RingSvg
+    GET "/v1/ring.svg" -> Raw as SVG;
+    tag: Nodes, needs: View, cost: CORE_READ;
+    respond: ring_svg
 }
 
-pub(crate) fn settings(cluster: &Cluster) -> SettingsBody {
-    let map = cluster.partitions().assignments();
+async fn ring_svg(_: RingSvg, Call { api, .. }: Call) -> Answer {
+    let ring = api.cluster.ring()?.snapshot();
+    Ok(plain(StatusCode::OK, SVG, ring.svg()))
+}
+
+operation! {
+    /// List the settings of the cluster, with defaults and valid values.
+    Settings
+    GET "/v1/settings" -> SettingsBody;
+    tag: Cluster, needs: View, cost: CORE_READ, etag: PartitionMap;
+    answer: settings
+}
+
+async fn settings(_: Settings, Call { api, .. }: Call) -> Result<SettingsBody, ApiError> {
+    let map = api.cluster.partitions().assignments();
     let setting = |value: &str, is_default, values| SettingBody {
         value: value.to_owned(),
         is_default,
@@ -105,9 +163,8 @@ pub(crate) fn settings(cluster: &Cluster) -> SettingsBody {
         .map(|(key, value)| (key.to_owned(), setting(value, false, None)))
         .collect();
     // Known keys override the entry without valid values.
-    let [lease] = LEVEL_2_KEYS;
-    let level = if cluster.limits_clients() { u32::MAX } else { 2 };
-    let known = SettingKey::up_to(level).filter(|key| key.name != lease.name || map.leader_lease().is_some());
+    let known =
+        SettingKey::up_to(u32::MAX).filter(|key| key.name != LEADER_LEASE || map.leader_lease().is_some());
     settings.extend(known.map(|key| {
         let own = map.settings().get(key.name);
         let values = Some(key.values.to_owned());
@@ -118,11 +175,21 @@ pub(crate) fn settings(cluster: &Cluster) -> SettingsBody {
         );
         (key.name.to_owned(), setting)
     }));
-    SettingsBody { settings }
+    Ok(SettingsBody { settings })
 }
 
-pub(crate) fn configure(_: &mut Params<'_>) -> Prepared<ChangedBody, ConfigureBody> {
-    answer_to(async |api, ConfigureBody { settings }| {
-        Ok(changed(api.cluster.partitions().configure(settings).await?))
-    })
+operation! {
+    /// Change or unset settings of the cluster.
+    Configure {
+        /// Settings to change.
+        body: Json<ConfigureBody>,
+    }
+    PATCH "/v1/settings" -> ChangedBody;
+    tag: Cluster, needs: Manage, cost: CORE_WRITE, audit: "setting.change";
+    answer: configure
+}
+
+async fn configure(Configure { body }: Configure, Call { api, .. }: Call) -> Result<ChangedBody, ApiError> {
+    let ConfigureBody { settings } = body.parse(r#"{"settings":{"moves-in-flight":"32"}}"#)?;
+    Ok(changed(api.cluster.partitions().configure(settings).await?))
 }

@@ -8,8 +8,11 @@ use hyper::{
     header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS},
 };
 
-use super::{Params, Prepared, Raw, respond};
-use crate::error::{Body, plain};
+use super::{Call, operation::operation};
+use crate::{
+    error::{Answer, Body, plain},
+    schema::Raw,
+};
 
 const PAGE: &str = include_str!("page/page.html");
 
@@ -19,9 +22,16 @@ const POLICY: &str = "default-src 'none'; \
     style-src 'sha256-86+fl763N5h2N7XHMBLfxAAEKi+qt5b/9mK35AWVcH0='; \
     connect-src 'self'; img-src blob: data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// Answers with the page.
-pub(crate) fn show(_: &mut Params<'_>) -> Prepared<Raw> {
-    respond(async |_, _| Ok(response()))
+operation! {
+    /// Show the state of the cluster as a web page.
+    Page
+    GET "/" -> Raw as HTML;
+    tag: Monitoring, needs: Open, cost: CORE_READ;
+    respond: show
+}
+
+async fn show(_: Page, _: Call) -> Answer {
+    Ok(response())
 }
 
 fn response() -> Response<Body> {

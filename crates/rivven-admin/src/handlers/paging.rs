@@ -5,26 +5,35 @@ use std::str::FromStr;
 use bytes::Bytes;
 use serde::Serialize;
 
-use crate::{error::ApiError, pieces::Writer, query::Query};
+use super::paging::Paging;
+use crate::{
+    error::ApiError,
+    pieces::Writer,
+    query::{bad_parameter, field::parameters},
+};
 
-/// Requested part of a listing whose entries are sorted by `K`. Without parameters, it is the whole listing.
-#[derive(Clone, Debug)]
-pub(super) struct PageQuery<K> {
-    limit: Option<usize>,
-    pub(super) start_after: Option<K>,
+parameters! {
+    /// Requested part of a listing whose entries are sorted by `K`. Without parameters, it is the whole listing.
+    Paging<K> {
+        /// Maximum number of entries.
+        limit: Option<usize>,
+        /// Last entry of the previous page.
+        start_after: Option<K>,
+    }
 }
 
-impl<K: FromStr> PageQuery<K> {
-    /// Reads the parameters. `form` describes a valid `start_after`.
-    pub(super) fn take(query: &mut Query, form: &str) -> Result<Self, ApiError> {
-        Ok(Self {
-            limit: query.take_number("limit")?,
-            start_after: query.take_parsed("start_after", form)?,
+impl Paging<String> {
+    /// Parses a position that has a form of its own. `form` describes a valid one.
+    pub(super) fn parse<K: FromStr>(self, form: &str) -> Result<Paging<K>, ApiError> {
+        let start_after = self.start_after.map(|text| text.parse()).transpose();
+        Ok(Paging {
+            limit: self.limit,
+            start_after: start_after.map_err(|_| bad_parameter(format!("`start_after` is not {form}")))?,
         })
     }
 }
 
-impl<K> PageQuery<K> {
+impl<K> Paging<K> {
     pub(super) const fn is_paged(&self) -> bool {
         self.limit.is_some() || self.start_after.is_some()
     }

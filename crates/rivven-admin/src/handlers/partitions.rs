@@ -12,18 +12,22 @@ use rivven_cluster::{
     partition::PartitionError,
     topics::{PartitionMap, Plan, PlanOptions, RebalanceAction, TopicChange, TopicRef, ZoneRule},
 };
-use serde::Serialize;
+use rivven_types::codes;
 use tokio::task::yield_now;
 
-use super::{Params, Prepared, answer, answer_to, listing::listing, paging::PageQuery};
+use super::{Call, answer, listing::listing, operation::operation, paging::Paging};
 use crate::{
     api::{
-        AssignmentsBody, AwaitedNodeBody, ChangeTopicBody, ChangedBody, CreatedTopicBody, NewTopicBody,
-        PartitionBody, PositionBody, PositionsBody, ProgressBody, RebalanceStateBody, SizedPlanBody,
-        TopicBody, TopicsBody, UncleanElectionBody, UncleanElectionsBody,
+        AwaitedNodeBody, ChangeTopicBody, ChangedBody, CreateTopicBody, CreatedTopicBody, PartitionBody,
+        PlanBody, PositionBody, PositionsBody, RebalanceBody, RebalanceStateBody, TopicBody, TopicsBody,
+        UncleanElectionBody, UncleanElectionsBody,
     },
-    error::ApiError,
-    query::Query,
+    error::{Answer, ApiError},
+    query::{
+        bad_parameter,
+        field::{Json, parameters},
+        require_text,
+    },
 };
 
 /// Number of topics that are sorted in one turn of a task.
@@ -38,15 +42,6 @@ pub(super) const fn changed(revision: u64) -> ChangedBody {
     }
 }
 
-/// Entry of the list of topics.
-#[derive(Serialize)]
-struct ListedTopic {
-    #[serde(flatten)]
-    topic: TopicBody,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    settings: BTreeMap<String, String>,
-}
-
 /// Settings that are set for the topic itself.
 fn settings_of(topic: TopicRef<'_>) -> BTreeMap<String, String> {
     let settings = topic.settings.iter();
@@ -55,30 +50,38 @@ fn settings_of(topic: TopicRef<'_>) -> BTreeMap<String, String> {
         .collect()
 }
 
-pub(crate) fn topics(params: &mut Params<'_>) -> Prepared<TopicsBody> {
-    let page = PageQuery::<String>::take(&mut params.query, "a name")?;
-    params.rules.shows_partition_map = true;
-    listing(async move |api, out| {
+operation! {
+    /// List all topics.
+    Topics {
+        /// Page, in order of names.
+        paging: Paging<String>,
+    }
+    GET "/v1/topics" -> TopicsBody;
+    tag: Topics, needs: View, cost: CORE_READ, etag: PartitionMap;
+    respond: topics
+}
+
+async fn topics(Topics { paging: page }: Topics, call: Call) -> Answer {
+    listing(call, async move |api, out| {
         let map = api.cluster.partitions().assignments();
         let mut out = page.begin(out);
         let topics = topics_after(&map, page.start_after.as_deref().unwrap_or_default()).await;
-        let topics = topics.map(|topic| ListedTopic {
-            topic: TopicBody {
-                name: topic.name.to_string(),
-                partitions: topic.partition_count(),
-                replication_factor: topic.replication_factor,
-            },
+        let topics = topics.map(|topic| TopicBody {
+            name: topic.name.to_string(),
+            partitions: topic.partition_count(),
+            replication_factor: topic.replication_factor,
             settings: settings_of(topic),
         });
         out.list("topics", topics).await;
         Ok(out.finish())
     })
+    .await
 }
 
 /// Topics whose names come after `name`, sorted by name. A heap sorts only as many as are taken.
-async fn topics_after<'a>(map: &'a PartitionMap, name: &str) -> Topics<'a> {
+async fn topics_after<'a>(map: &'a PartitionMap, name: &str) -> TopicIter<'a> {
     let mut names = BinaryHeap::with_capacity(map.topic_count());
-    let topics: Topics<'a> = Box::new(map.topics());
+    let topics: TopicIter<'a> = Box::new(map.topics());
     for (count, topic) in (1..).zip(topics) {
         if topic.name.as_str() > name {
             names.push(Reverse(&topic.get().name));
@@ -90,13 +93,10 @@ async fn topics_after<'a>(map: &'a PartitionMap, name: &str) -> Topics<'a> {
     Box::new(iter::from_fn(move || map.topic(names.pop()?.0)))
 }
 
-type Topics<'a> = Box<dyn Iterator<Item = TopicRef<'a>> + Send + 'a>;
+type TopicIter<'a> = Box<dyn Iterator<Item = TopicRef<'a>> + Send + 'a>;
 
-pub(crate) fn topic(params: &mut Params<'_>) -> Prepared<AssignmentsBody> {
-    let name = params.name()?;
-    let page = PageQuery::<u32>::take(&mut params.query, "the number of a partition")?;
-    params.rules.shows_partition_map = true;
-    listing(async move |api, out| {
+pub(super) async fn topic(name: String, page: Paging<u32>, call: Call) -> Answer {
+    listing(call, async move |api, out| {
         let map = api.cluster.partitions().assignments();
         let mut out = page.begin(out);
         let topic = map.topic(&name).ok_or_else(|| unknown_topic(&name))?;
@@ -109,43 +109,84 @@ pub(crate) fn topic(params: &mut Params<'_>) -> Prepared<AssignmentsBody> {
             .await;
         Ok(out.finish())
     })
+    .await
 }
 
-pub(crate) fn create_topic(_: &mut Params<'_>) -> Prepared<CreatedTopicBody, NewTopicBody> {
-    answer_to(async |api, topic: NewTopicBody| {
-        let settings = topic.settings.into_iter();
-        let mut spec = settings.fold(TopicSpec::new(topic.partitions), |spec, (key, value)| {
-            spec.setting(key, value)
-        });
-        if let Some(factor) = topic.replication_factor {
-            spec = spec.replication_factor(factor);
-        }
-        let id = api.cluster.partitions().create_topic(&topic.name, spec).await?;
-        let map = api.cluster.partitions().assignments();
-        let notice = map.topic_of(id).and_then(TopicRef::pause_notice);
-        Ok(CreatedTopicBody { id: id.0, notice })
-    })
+operation! {
+    /// Create a topic and place its partitions.
+    CreateTopic {
+        /// The topic.
+        body: Json<CreateTopicBody>,
+    }
+    POST "/v1/topics" -> CreatedTopicBody;
+    tag: Topics, needs: Manage, cost: CORE_WRITE, audit: "topic.create";
+    answer: create_topic
 }
 
-pub(crate) fn change_topic(params: &mut Params<'_>) -> Prepared<ChangedBody, ChangeTopicBody> {
-    let name = params.name()?;
-    answer_to(async move |api, body: ChangeTopicBody| {
-        let change = TopicChange {
-            partitions: body.partitions,
-            replication_factor: body.replication_factor,
-            settings: body.settings,
-        };
-        let mut answer = changed(api.cluster.partitions().change_topic(&name, change).await?);
-        let map = api.cluster.partitions().assignments();
-        let resized = map.topic(&name).filter(|_| body.replication_factor.is_some());
-        answer.notice = resized.and_then(TopicRef::pause_notice);
-        Ok(answer)
-    })
+async fn create_topic(
+    CreateTopic { body }: CreateTopic,
+    Call { api, .. }: Call,
+) -> Result<CreatedTopicBody, ApiError> {
+    let topic = body.parse(r#"{"name":"orders","partitions":12,"replication_factor":3}"#)?;
+    let settings = topic.settings.into_iter();
+    let mut spec = settings.fold(TopicSpec::new(topic.partitions), |spec, (key, value)| {
+        spec.setting(key, value)
+    });
+    if let Some(factor) = topic.replication_factor {
+        spec = spec.replication_factor(factor);
+    }
+    let id = api.cluster.partitions().create_topic(&topic.name, spec).await?;
+    let map = api.cluster.partitions().assignments();
+    let notice = map.topic_of(id).and_then(TopicRef::pause_notice);
+    Ok(CreatedTopicBody { id: id.0, notice })
 }
 
-pub(crate) fn delete_topic(params: &mut Params<'_>) -> Prepared<ChangedBody> {
-    let name = params.name()?;
-    answer(async move |api| Ok(changed(api.cluster.partitions().delete_topic(&name).await?)))
+operation! {
+    /// Change the partition count, replication factor or settings of a topic.
+    ChangeTopic {
+        /// Name of the topic.
+        name: String,
+        /// Changes of the topic.
+        body: Json<ChangeTopicBody>,
+    }
+    PATCH "/v1/topics/{*name}" -> ChangedBody;
+    tag: Topics, needs: Manage, cost: CORE_WRITE, audit: "topic.change";
+    answer: change_topic
+}
+
+async fn change_topic(
+    ChangeTopic { name, body }: ChangeTopic,
+    Call { api, .. }: Call,
+) -> Result<ChangedBody, ApiError> {
+    let body = body.parse(r#"{"partitions":24,"settings":{"min-in-sync-replicas":"2"}}"#)?;
+    let change = TopicChange {
+        partitions: body.partitions,
+        replication_factor: body.replication_factor,
+        settings: body.settings,
+    };
+    let mut answer = changed(api.cluster.partitions().change_topic(&name, change).await?);
+    let map = api.cluster.partitions().assignments();
+    let resized = map.topic(&name).filter(|_| body.replication_factor.is_some());
+    answer.notice = resized.and_then(TopicRef::pause_notice);
+    Ok(answer)
+}
+
+operation! {
+    /// Delete a topic with its partitions.
+    DeleteTopic {
+        /// Name of the topic.
+        name: String,
+    }
+    DELETE "/v1/topics/{*name}" -> ChangedBody;
+    tag: Topics, needs: Manage, cost: CORE_WRITE, audit: "topic.delete";
+    answer: delete_topic
+}
+
+async fn delete_topic(
+    DeleteTopic { name }: DeleteTopic,
+    Call { api, .. }: Call,
+) -> Result<ChangedBody, ApiError> {
+    Ok(changed(api.cluster.partitions().delete_topic(&name).await?))
 }
 
 /// Position in the assignments, such as `orders/3`.
@@ -159,21 +200,20 @@ impl FromStr for PartitionName {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let (topic, number) = pin(text.to_owned()).ok_or(())?;
+        let (topic, number) = pin(text).ok_or(())?;
         let number = number.ok_or(())?;
         Ok(Self { topic, number })
     }
 }
 
 /// Lists topics in order of creation. Pages are in order of names, which continues after a deleted topic too.
-pub(crate) fn assignments(params: &mut Params<'_>) -> Prepared<AssignmentsBody> {
-    let page = PageQuery::<PartitionName>::take(&mut params.query, "a partition such as orders/3")?;
-    params.rules.shows_partition_map = true;
-    listing(async move |api, out| {
+pub(super) async fn assignments(paging: Paging<String>, call: Call) -> Answer {
+    let page = paging.parse::<PartitionName>("a partition such as orders/3")?;
+    listing(call, async move |api, out| {
         let map = api.cluster.partitions().assignments();
         let mut out = page.begin(out);
         let after = page.start_after.as_ref();
-        let later: Topics<'_> = match page.is_paged() {
+        let later: TopicIter<'_> = match page.is_paged() {
             true => topics_after(&map, after.map_or("", |after| &after.topic)).await,
             false => Box::new(map.topics()),
         };
@@ -185,6 +225,7 @@ pub(crate) fn assignments(params: &mut Params<'_>) -> Prepared<AssignmentsBody> 
             .await;
         Ok(out.finish())
     })
+    .await
 }
 
 pub(super) fn partitions_after(
@@ -207,8 +248,19 @@ pub(super) fn partitions_after(
     })
 }
 
-pub(crate) fn unclean_elections(cluster: &Cluster) -> UncleanElectionsBody {
-    let map = cluster.partitions().assignments();
+operation! {
+    /// List the last elections of replicas that were not in sync.
+    UncleanElections
+    GET "/v1/unclean-elections" -> UncleanElectionsBody;
+    tag: Topics, needs: View, cost: CORE_READ, etag: PartitionMap;
+    answer: unclean_elections
+}
+
+async fn unclean_elections(
+    _: UncleanElections,
+    Call { api, .. }: Call,
+) -> Result<UncleanElectionsBody, ApiError> {
+    let map = api.cluster.partitions().assignments();
     let elections = map.unclean_elections().iter();
     let elections = elections.map(|election| UncleanElectionBody {
         topic_id: election.topic.0,
@@ -218,60 +270,81 @@ pub(crate) fn unclean_elections(cluster: &Cluster) -> UncleanElectionsBody {
         at_ms: election.at_ms,
         reason: election.reason.clone(),
     });
-    UncleanElectionsBody {
+    Ok(UncleanElectionsBody {
         elections: elections.collect(),
+    })
+}
+
+operation! {
+    /// Elect a replica that is not in sync, and lose the records that it lacks.
+    ElectUnclean {
+        /// Reason, for later readers of the list of elections.
+        reason: String,
+        /// Number of the partition.
+        partition: u32,
+        /// Node to elect. The records that it lacks are lost.
+        node: NodeId,
+        /// Name of the topic.
+        topic: String,
     }
+    POST "/v1/unclean-elections" -> ChangedBody;
+    tag: Topics, needs: Manage, cost: CORE_WRITE, audit: "partition.elect-unclean";
+    answer: elect_unclean, rules: |request, _| require_text("reason", &request.reason)
 }
 
-pub(crate) fn elect_unclean(params: &mut Params<'_>) -> Prepared<ChangedBody> {
-    let query = &mut params.query;
-    let reason = query.take("reason").filter(|reason| !reason.is_empty());
-    let partition = query.take_number("partition")?;
-    let node = query.take_number("node")?;
-    let (Some(topic), Some(partition), Some(node), Some(reason)) =
-        (query.take("topic"), partition, node, reason)
-    else {
-        return Err(ApiError::bad_request(
-            "bad-parameter",
-            "an unclean election names `topic`, `partition`, `node` and a `reason`, all of them",
-            "write ?topic=orders&partition=3&node=2&reason=why; what node 2 lacks is lost",
-        ));
-    };
-    answer(async move |api| {
-        let partitions = api.cluster.partitions();
-        let elected = partitions.elect_unclean(&topic, partition, node, &reason).await;
-        elected.map(changed).map_err(|error| of_topic(&topic, error))
-    })
+async fn elect_unclean(
+    ElectUnclean {
+        reason,
+        partition,
+        node,
+        topic,
+    }: ElectUnclean,
+    Call { api, .. }: Call,
+) -> Result<ChangedBody, ApiError> {
+    let partitions = api.cluster.partitions();
+    let elected = partitions.elect_unclean(&topic, partition, node, &reason).await;
+    elected.map(changed).map_err(|error| of_topic(&topic, error))
 }
 
-pub(crate) fn positions(params: &mut Params<'_>) -> Prepared<PositionsBody> {
-    let partition = params.query.take_number("partition")?;
-    let (Some(topic), Some(partition)) = (params.query.take("topic"), partition) else {
-        return Err(ApiError::bad_request(
-            "bad-parameter",
-            "positions are those of one partition",
-            "write ?topic=orders&partition=3",
-        ));
-    };
-    answer(async move |api| {
-        let positions = api.cluster.partitions().positions(&topic, partition).await;
-        let positions = positions.map_err(|error| of_topic(&topic, error))?;
-        let replicas = positions.into_iter().map(|(node, position)| PositionBody {
-            node,
-            epoch: position.epoch.0,
-            offset: position.offset,
-        });
-        let mut replicas: Vec<_> = replicas.collect();
-        replicas.sort_by_key(|replica| Reverse((replica.epoch, replica.offset)));
-        Ok(PositionsBody { replicas })
-    })
+operation! {
+    /// Ask the replicas of a partition where their data ends.
+    Positions {
+        /// Number of the partition.
+        partition: u32,
+        /// Name of the topic.
+        topic: String,
+    }
+    GET "/v1/positions" -> PositionsBody;
+    tag: Topics, needs: View, cost: CORE_READ;
+    answer: positions
 }
 
-pub(crate) fn rebalance(_: &mut Params<'_>) -> Prepared<ProgressBody> {
-    answer(async |api| Ok(progress(&api.cluster).await))
+async fn positions(
+    Positions { partition, topic }: Positions,
+    Call { api, .. }: Call,
+) -> Result<PositionsBody, ApiError> {
+    let positions = api.cluster.partitions().positions(&topic, partition).await;
+    let positions = positions.map_err(|error| of_topic(&topic, error))?;
+    let replicas = positions.into_iter().map(|(node, position)| PositionBody {
+        node,
+        epoch: position.epoch.0,
+        offset: position.offset,
+    });
+    let mut replicas: Vec<_> = replicas.collect();
+    replicas.sort_by_key(|replica| Reverse((replica.epoch, replica.offset)));
+    Ok(PositionsBody { replicas })
 }
 
-async fn progress(cluster: &Cluster) -> ProgressBody {
+operation! {
+    /// Read the progress of the rebalance, and of all other copies of replicas.
+    Rebalance
+    GET "/v1/rebalance" -> RebalanceBody;
+    tag: Topics, needs: View, cost: CORE_READ;
+    answer: progress
+}
+
+async fn progress(_: Rebalance, Call { api, .. }: Call) -> Result<RebalanceBody, ApiError> {
+    let cluster = &api.cluster;
     let nodes = cluster.partitions().progress().await;
     let running = cluster.partitions().rebalance();
     let rebalance = running.map(|running| RebalanceStateBody {
@@ -289,38 +362,121 @@ async fn progress(cluster: &Cluster) -> ProgressBody {
         let status = map.node(node)?.status.as_str().to_owned();
         Some(AwaitedNodeBody { node, status, moves })
     });
-    ProgressBody {
+    Ok(RebalanceBody {
         rebalance,
         nodes,
         waits_for: waits_for.collect(),
+    })
+}
+
+operation! {
+    /// List the moves that a rebalance would make.
+    PlanRebalance {
+        /// Options of the plan.
+        plan: PlanQuery,
+    }
+    GET "/v1/rebalance/plan" -> PlanBody;
+    tag: Topics, needs: View, cost: CORE_READ;
+    answer: plan_rebalance, rules: |request, _| request.plan.check()
+}
+
+async fn plan_rebalance(
+    PlanRebalance { plan: query }: PlanRebalance,
+    Call { api, .. }: Call,
+) -> Result<PlanBody, ApiError> {
+    Ok(plan_body(
+        &api.cluster,
+        &query.check()?.plan(&api.cluster).await?,
+        None,
+    ))
+}
+
+operation! {
+    /// Plan and start a rebalance of partitions across nodes, or the move of one replica.
+    StartRebalance {
+        /// Options of the plan.
+        plan: PlanQuery,
+    }
+    POST "/v1/rebalance" -> PlanBody;
+    tag: Topics, needs: Manage, cost: CORE_WRITE, audit: "rebalance.start";
+    answer: start_rebalance, rules: |request, _| request.plan.check()
+}
+
+async fn start_rebalance(
+    StartRebalance { plan: query }: StartRebalance,
+    Call { api, .. }: Call,
+) -> Result<PlanBody, ApiError> {
+    let plan = query.check()?.plan(&api.cluster).await?;
+    let id = api.cluster.partitions().start_rebalance(&plan).await?;
+    Ok(plan_body(&api.cluster, &plan, id))
+}
+
+operation! {
+    /// Pause a running rebalance.
+    PauseRebalance {
+        /// Id of the rebalance.
+        id: u64,
+    }
+    POST "/v1/rebalance/{id}/pause" -> ChangedBody;
+    tag: Topics, needs: Manage, cost: CORE_WRITE, audit: "rebalance.pause";
+    answer: |request, call| control_rebalance(request.id, RebalanceAction::Pause, call)
+}
+
+operation! {
+    /// Continue a paused rebalance.
+    ResumeRebalance {
+        /// Id of the rebalance.
+        id: u64,
+    }
+    POST "/v1/rebalance/{id}/resume" -> ChangedBody;
+    tag: Topics, needs: Manage, cost: CORE_WRITE, audit: "rebalance.resume";
+    answer: |request, call| control_rebalance(request.id, RebalanceAction::Resume, call)
+}
+
+operation! {
+    /// Cancel a rebalance, and return its partitions to their earlier replicas.
+    CancelRebalance {
+        /// Id of the rebalance.
+        id: u64,
+    }
+    POST "/v1/rebalance/{id}/cancel" -> ChangedBody;
+    tag: Topics, needs: Manage, cost: CORE_WRITE, audit: "rebalance.cancel";
+    answer: |request, call| control_rebalance(request.id, RebalanceAction::Cancel, call)
+}
+
+async fn control_rebalance(
+    id: u64,
+    action: RebalanceAction,
+    Call { api, .. }: Call,
+) -> Result<ChangedBody, ApiError> {
+    Ok(changed(
+        api.cluster.partitions().control_rebalance(id, action).await?,
+    ))
+}
+
+parameters! {
+    /// Parameters of a rebalance.
+    PlanQuery {
+        /// Nodes to drain, such as `3,4`.
+        exclude: Vec<NodeId>,
+        /// Topics or partitions to leave as they are, such as `orders,payments/3`.
+        pin: Vec<String>,
+        /// Drain the nodes that are down.
+        replace_down: bool,
+        /// Overrides the setting `zones`.
+        zones: Option<ZoneRule>,
+        /// Partition of which only one replica moves, such as `orders/3`. Takes `from` and `to`, and no other
+        /// parameter.
+        r#move: Option<String>,
+        /// Node that this replica leaves.
+        from: Option<NodeId>,
+        /// Node that gets this replica.
+        to: Option<NodeId>,
     }
 }
 
-pub(crate) fn plan_rebalance(params: &mut Params<'_>) -> Prepared<SizedPlanBody> {
-    let options = PlanQuery::take(&mut params.query)?;
-    answer(async move |api| Ok(plan_body(&api.cluster, &options.plan(&api.cluster).await?, None)))
-}
-
-pub(crate) fn start_rebalance(params: &mut Params<'_>) -> Prepared<SizedPlanBody> {
-    let options = PlanQuery::take(&mut params.query)?;
-    answer(async move |api| {
-        let plan = options.plan(&api.cluster).await?;
-        let id = api.cluster.partitions().start_rebalance(&plan).await?;
-        Ok(plan_body(&api.cluster, &plan, id))
-    })
-}
-
-pub(crate) fn control_rebalance(params: &Params<'_>, action: RebalanceAction) -> Prepared<ChangedBody> {
-    let id = params.id()?;
-    answer(async move |api| {
-        Ok(changed(
-            api.cluster.partitions().control_rebalance(id, action).await?,
-        ))
-    })
-}
-
 /// Options of a rebalance plan, in which pinned topics are names.
-struct PlanQuery {
+struct CheckedPlanQuery {
     options: PlanOptions,
     /// Topics, or single partitions, that are not moved.
     pins: Vec<(String, Option<u32>)>,
@@ -335,51 +491,47 @@ struct SingleMove {
 }
 
 impl PlanQuery {
-    fn take(query: &mut Query) -> Result<Self, ApiError> {
-        let words = |list: Option<String>| {
-            let list = list.unwrap_or_default();
-            let words = list.split(',').filter(|word| !word.is_empty());
-            words.map(str::to_owned).collect::<Vec<_>>()
-        };
-        let exclude = words(query.take("exclude")).into_iter();
-        let exclude: Result<_, _> = exclude.map(|word| word.parse::<NodeId>()).collect();
-        let pins: Option<Vec<_>> = words(query.take("pin")).into_iter().map(pin).collect();
-        let (Ok(exclude), Some(pins)) = (exclude, pins) else {
-            return Err(ApiError::bad_request(
-                "bad-parameter",
-                "`exclude` takes numbers of nodes, and `pin` topics or partitions such as orders/3",
-                "write ?exclude=3,4&pin=orders,payments/3",
-            ));
-        };
-        let zones = [("preferred", ZoneRule::Preferred), ("hard", ZoneRule::Hard)];
+    fn check(&self) -> Result<CheckedPlanQuery, ApiError> {
+        let pins: Option<Vec<_>> = self.pin.iter().map(|word| pin(word)).collect();
+        let pins = pins.ok_or_else(|| {
+            ApiError::new(
+                codes::BAD_PARAMETER,
+                "`pin` takes topics, or partitions such as orders/3",
+                "write ?pin=orders,payments/3",
+            )
+        })?;
         let options = PlanOptions {
-            exclude,
-            replace_down: query.take_flag("replace_down")?,
-            zones: query.take_choice("zones", &zones)?,
+            exclude: self.exclude.iter().copied().collect(),
+            replace_down: self.replace_down,
+            zones: self.zones,
             ..PlanOptions::default()
         };
-        let partition = query.take_parsed("move", "a partition such as orders/3")?;
+        let partition = self.r#move.as_deref().map(PartitionName::from_str).transpose();
+        let partition =
+            partition.map_err(|()| bad_parameter("`move` is not a partition such as orders/3"))?;
         let has_options = options != PlanOptions::default() || !pins.is_empty();
-        let single = match (partition, query.take_number("from")?, query.take_number("to")?) {
+        let single = match (partition, self.from, self.to) {
             (None, None, None) => None,
             (Some(partition), Some(from), Some(to)) if !has_options => {
                 Some(SingleMove { partition, from, to })
             }
             _ => {
-                return Err(ApiError::bad_request(
-                    "bad-parameter",
+                return Err(ApiError::new(
+                    codes::BAD_PARAMETER,
                     "the move of one replica takes `move`, `from` and `to`, and no other parameter",
                     "write ?move=orders/3&from=1&to=4",
                 ));
             }
         };
-        Ok(Self {
+        Ok(CheckedPlanQuery {
             options,
             pins,
             single,
         })
     }
+}
 
+impl CheckedPlanQuery {
     async fn plan(self, cluster: &Cluster) -> Result<Plan, ApiError> {
         let Self {
             mut options,
@@ -409,9 +561,9 @@ impl PlanQuery {
 }
 
 /// Parses a topic, or a partition such as `orders/3`.
-fn pin(word: String) -> Option<(String, Option<u32>)> {
+fn pin(word: &str) -> Option<(String, Option<u32>)> {
     match word.split_once('/') {
-        None => Some((word, None)),
+        None => Some((word.to_owned(), None)),
         Some((topic, partition)) => Some((topic.to_owned(), Some(partition.parse().ok()?))),
     }
 }
@@ -428,25 +580,25 @@ fn of_topic(name: &str, error: WriteError) -> ApiError {
 }
 
 fn unknown_partition(name: &str, partition: u32) -> ApiError {
-    ApiError::not_found(
-        "unknown-partition",
+    ApiError::new(
+        codes::UNKNOWN_PARTITION,
         format!("topic `{}` has no partition {partition}", name.escape_default()),
         "partition numbers start at 0; `rivven-node topic list` and GET /v1/topics show how many each topic has",
     )
 }
 
 fn unknown_topic(name: &str) -> ApiError {
-    ApiError::not_found(
-        "unknown-topic",
+    ApiError::new(
+        codes::UNKNOWN_TOPIC,
         format!("there is no topic `{}` here", name.escape_default()),
         "check the name, create the topic, or wait until this node has heard of it",
     )
 }
 
-fn plan_body(cluster: &Cluster, plan: &Plan, id: Option<u64>) -> SizedPlanBody {
+fn plan_body(cluster: &Cluster, plan: &Plan, id: Option<u64>) -> PlanBody {
     let summary = plan.summary();
     let earlier = cluster.partitions().rebalance().filter(|_| id.is_none());
-    SizedPlanBody {
+    PlanBody {
         id,
         against: plan.against(),
         partitions: summary.partitions,

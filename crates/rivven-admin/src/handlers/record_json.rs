@@ -19,7 +19,7 @@ use crate::api::{HeaderBody, RecordBody};
 /// larger.
 pub(super) const PAGE_BYTES: usize = 256 << 10;
 
-/// Parsed form of an [`AppendBody`](crate::AppendBody). Each record is validated as soon as it is parsed.
+/// Parsed form of an [`AppendBody`](crate::api::AppendBody). Each record is validated as soon as it is parsed.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Append {
@@ -65,7 +65,7 @@ impl<'de> Visitor<'de> for CheckedRecords {
     }
 }
 
-/// Page of records that serializes like a [`RecordsBody`](crate::RecordsBody). The record headers are converted to JSON
+/// Page of records that serializes like a [`RecordsBody`](crate::api::RecordsBody). The record headers are converted to JSON
 /// one at a time, during serialization.
 #[derive(Serialize)]
 pub(super) struct Page {

@@ -6,11 +6,15 @@ use bytes::Bytes;
 use futures_util::stream;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::{
-    Response, StatusCode,
+    Response,
     body::Frame,
     header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue},
 };
-use rivven_cluster::{Consistency, offline::Backup};
+use rivven_cluster::{
+    lifecycle::{BackupOptions, BackupStates},
+    offline::Backup,
+};
+use rivven_types::codes;
 use tokio::{
     sync::{
         OwnedSemaphorePermit,
@@ -20,10 +24,12 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Api, Params, Prepared, Raw, answer, respond};
+use super::{Call, operation::operation};
 use crate::{
     api::{RefoundingBody, RefoundingsBody, SNAPSHOT_CHECKSUM_HEADER, SNAPSHOT_INDEX_HEADER},
     error::{Answer, ApiError},
+    query::field::choices,
+    schema::Raw,
 };
 
 /// Maximum number of concurrent backups. Each keeps a snapshot file on disk until it is sent.
@@ -39,39 +45,51 @@ const STALL_TIME: Duration = Duration::from_secs(60);
 /// Number of chunks of 1 MiB that are buffered per backup.
 const BUFFERED_CHUNKS: usize = 2;
 
-/// Answers with a backup as the body. An aborted body is shorter than its `Content-Length`.
-pub(crate) fn save(params: &mut Params<'_>) -> Prepared<Raw> {
-    let levels = [("linearizable", false), ("stale", true)];
-    let is_stale = params.query.take_choice("consistency", &levels)?.unwrap_or(false);
-    let is_without_states = params.query.take_flag("without_states")?;
-    let is_available = params.query.take_flag("available")?;
-    respond(async move |api, _| serve(&api, is_stale, is_without_states, is_available).await)
+/// Consistency of a backup, or of a read by the client of `rivven-node`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadLevel {
+    /// Includes every write that was acknowledged before the read.
+    Linearizable,
+    /// Returns the data that the asked node has applied, which may be behind.
+    Stale,
 }
 
-async fn serve(api: &Api, is_stale: bool, is_without_states: bool, is_available: bool) -> Answer {
+choices!(ReadLevel { "linearizable" => Linearizable, "stale" => Stale });
+
+operation! {
+    /// Download a backup of the replicated state.
+    Snapshot {
+        /// Default: `linearizable`. A stale backup needs no quorum.
+        consistency: Option<ReadLevel>,
+        /// Leave out the states of the program.
+        without_states: bool,
+        /// Leave out each state that cannot be saved.
+        available: bool,
+    }
+    GET "/v1/snapshot" -> Raw as BYTES;
+    tag: Cluster, needs: Administer, cost: CORE_READ, audit: "backup.read";
+    respond: save
+}
+
+/// Answers with a backup as the body. An aborted body is shorter than its `Content-Length`.
+async fn save(request: Snapshot, Call { api, .. }: Call) -> Answer {
     let permit = Arc::clone(&api.backups).try_acquire_owned().map_err(|_| {
         ApiError::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "too-many-backups",
+            codes::TOO_MANY_BACKUPS,
             format!("this node serves {MAX_BACKUPS} backups already, a fixed limit"),
             "wait until a backup is done, or ask another node",
         )
     })?;
-    let consistency = if is_stale {
-        Consistency::Stale
-    } else {
-        Consistency::Linearizable
-    };
-    let backup = match is_stale {
-        _ if is_without_states => {
-            api.cluster
-                .backup_without_states(consistency, SNAPSHOT_TIME)
-                .await?
-        }
-        true => api.cluster.backup_stale(SNAPSHOT_TIME).await?,
-        false if is_available => api.cluster.backup_available(SNAPSHOT_TIME).await?,
-        false => api.cluster.backup(SNAPSHOT_TIME).await?,
-    };
+    let mut options = BackupOptions::within(SNAPSHOT_TIME);
+    if request.consistency == Some(ReadLevel::Stale) {
+        options = options.stale();
+    }
+    if request.without_states {
+        options = options.states(BackupStates::None);
+    } else if request.available {
+        options = options.states(BackupStates::Available);
+    }
+    let backup = api.cluster.backup(options).await?;
     let headers = [
         (CONTENT_LENGTH.as_str(), backup.total_bytes().to_string()),
         (SNAPSHOT_INDEX_HEADER, backup.last_index().to_string()),
@@ -150,13 +168,18 @@ async fn before_stall<T>(slot: impl Future<Output = Result<T, SendError<()>>>) -
     slot.ok()
 }
 
-/// Lists each time that the cluster was founded again, from a backup or from a survivor.
-pub(crate) fn refoundings(_: &mut Params<'_>) -> Prepared<RefoundingsBody> {
-    answer(async |api| {
-        let refoundings = api.cluster.refoundings().await;
-        Ok(RefoundingsBody {
-            refoundings: refoundings.iter().map(RefoundingBody::of).collect(),
-        })
+operation! {
+    /// List the restores and recoveries of the cluster.
+    Refoundings
+    GET "/v1/refoundings" -> RefoundingsBody;
+    tag: Cluster, needs: View, cost: CORE_READ;
+    answer: refoundings
+}
+
+async fn refoundings(_: Refoundings, Call { api, .. }: Call) -> Result<RefoundingsBody, ApiError> {
+    let refoundings = api.cluster.refoundings().await;
+    Ok(RefoundingsBody {
+        refoundings: refoundings.iter().map(RefoundingBody::of).collect(),
     })
 }
 

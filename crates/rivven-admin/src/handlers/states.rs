@@ -1,27 +1,55 @@
 //! Operator endpoints for the replicated states of `rivven-state`. One endpoint skips a command, and the other deletes
 //! a state. `/v1/health` lists the states.
 
-use super::{Params, Prepared, answer};
-use crate::api::ChangedStateBody;
+use super::{Call, operation::operation};
+use crate::{api::ChangedStateBody, error::ApiError};
 
-pub(crate) fn skip(params: &mut Params<'_>) -> Prepared<ChangedStateBody> {
-    let name = params.name()?;
-    let index = params.query.require_number("skip")?;
-    let may_lose = params.query.take_flag("lose_acknowledged")?;
-    answer(async move |api| {
-        if may_lose {
-            api.cluster.skip_acknowledged_command(&name, index).await?;
-        } else {
-            api.cluster.skip_command(&name, index).await?;
-        }
-        Ok(ChangedStateBody { name })
-    })
+operation! {
+    /// Make all replicas of a state leave out the command at which they have stopped.
+    SkipCommand {
+        /// Name of the state.
+        name: String,
+        /// Index of the command.
+        skip: u64,
+        /// Skip the command even if it may have been acknowledged.
+        lose_acknowledged: bool,
+    }
+    POST "/v1/states/{name}" -> ChangedStateBody;
+    tag: States, needs: Administer, cost: CORE_WRITE, audit: "state.skip";
+    answer: skip
 }
 
-pub(crate) fn delete(params: &mut Params<'_>) -> Prepared<ChangedStateBody> {
-    let name = params.name()?;
-    answer(async move |api| {
-        api.cluster.delete_state(&name).await?;
-        Ok(ChangedStateBody { name })
-    })
+async fn skip(
+    SkipCommand {
+        name,
+        skip: index,
+        lose_acknowledged: may_lose,
+    }: SkipCommand,
+    Call { api, .. }: Call,
+) -> Result<ChangedStateBody, ApiError> {
+    if may_lose {
+        api.cluster.skip_acknowledged_command(&name, index).await?;
+    } else {
+        api.cluster.skip_command(&name, index).await?;
+    }
+    Ok(ChangedStateBody { name })
+}
+
+operation! {
+    /// Forget a state that no node runs any more.
+    DeleteState {
+        /// Name of the state.
+        name: String,
+    }
+    DELETE "/v1/states/{name}" -> ChangedStateBody;
+    tag: States, needs: Administer, cost: CORE_WRITE, audit: "state.delete";
+    answer: delete
+}
+
+async fn delete(
+    DeleteState { name }: DeleteState,
+    Call { api, .. }: Call,
+) -> Result<ChangedStateBody, ApiError> {
+    api.cluster.delete_state(&name).await?;
+    Ok(ChangedStateBody { name })
 }

@@ -3,33 +3,46 @@
 use std::time::Duration;
 
 use hyper::{
-    Response, StatusCode,
+    Response,
     header::{CACHE_CONTROL, HeaderValue},
 };
 use rivven_cluster::{
-    access::{ApiToken, ApiTokenError, ApiTokenRefusal},
-    identity::{Access, AccessError, KeyGrant, ParseAccessRoleError},
+    access::ApiToken,
+    identity::{Access, AccessRole, KeyGrant},
 };
+use rivven_types::{Explanation, codes};
 use serde_json::{Value, json};
 
-use super::{Params, Prepared, answer, listing::listing, paging::PageQuery, respond};
+use super::{Call, listing::listing, operation::operation, paging::Paging};
 use crate::{
     api::{CreateTokenBody, CreatedTokenBody, TokenBody, TokensBody},
-    error::{ApiError, Body, ok},
+    error::{Answer, ApiError, Body, ok},
+    query::field::Json,
 };
 
 /// Life of a token if the request names none.
 const DEFAULT_LIFE: Duration = Duration::from_hours(90 * 24);
 
-pub(crate) fn list(params: &mut Params<'_>) -> Prepared<TokensBody> {
-    let page = PageQuery::take(&mut params.query, "a name")?;
-    listing(async move |api, out| {
+operation! {
+    /// List the named API tokens, without their secrets.
+    Tokens {
+        /// Page, in order of names.
+        paging: Paging<String>,
+    }
+    GET "/v1/tokens" -> TokensBody;
+    tag: Credentials, needs: View, cost: CORE_READ;
+    respond: list
+}
+
+async fn list(Tokens { paging: page }: Tokens, call: Call) -> Answer {
+    listing(call, async move |api, out| {
         let mut tokens = api.cluster.api_tokens();
         let mut out = page.begin(out);
         tokens.retain(|token| page.admits(&token.name));
         out.list("tokens", tokens.into_iter().map(token)).await;
         Ok(out.finish())
     })
+    .await
 }
 
 fn token(token: ApiToken) -> TokenBody {
@@ -50,28 +63,40 @@ fn token(token: ApiToken) -> TokenBody {
     }
 }
 
-pub(crate) fn create(_: &mut Params<'_>) -> Prepared<CreatedTokenBody, CreateTokenBody> {
-    respond(async |api, input| {
-        let CreateTokenBody {
-            name,
-            role,
-            life_s,
-            read,
-            write,
-        } = input.json()?;
-        let grant = |may_write| move |prefix| KeyGrant { prefix, may_write };
-        let grants = read.into_iter().map(grant(false));
-        let grants = grants.chain(write.into_iter().map(grant(true))).collect();
-        let access = Access::new(role.parse()?, grants)?;
-        let life = life_s.map_or(DEFAULT_LIFE, Duration::from_secs);
-        let (secret, token) = api.cluster.create_api_token(name, access, life).await?;
-        let created = ok(&CreatedTokenBody {
-            token: secret.to_text().to_string(),
-            name: token.name,
-            expires_s: token.expires_s,
-        });
-        created.map(never_stored)
-    })
+operation! {
+    /// Create a named API token with a role.
+    CreateToken {
+        /// Name, role and life of the token.
+        body: Json<CreateTokenBody>,
+    }
+    POST "/v1/tokens" -> CreatedTokenBody;
+    tag: Credentials, needs: Administer, cost: CORE_WRITE, audit: "token.create";
+    respond: create
+}
+
+async fn create(CreateToken { body }: CreateToken, Call { api, .. }: Call) -> Answer {
+    let CreateTokenBody {
+        name,
+        role,
+        life_s,
+        read,
+        write,
+    } = body.parse(r#"{"name":"dashboard","role":"viewer","life_s":86400}"#)?;
+    let grant = |may_write| move |prefix| KeyGrant { prefix, may_write };
+    let grants = read.into_iter().map(grant(false));
+    let grants = grants.chain(write.into_iter().map(grant(true))).collect();
+    let role = role
+        .parse::<AccessRole>()
+        .map_err(|error| Explanation::new(codes::BAD_ROLE, error))?;
+    let access = Access::new(role, grants).map_err(|error| Explanation::new(codes::BAD_GRANT, error))?;
+    let life = life_s.map_or(DEFAULT_LIFE, Duration::from_secs);
+    let (secret, token) = api.cluster.create_api_token(name, access, life).await?;
+    let created = ok(&CreatedTokenBody {
+        token: secret.to_text().to_string(),
+        name: token.name,
+        expires_s: token.expires_s,
+    });
+    created.map(never_stored)
 }
 
 /// Forbids caches to store an answer with a secret.
@@ -81,45 +106,18 @@ fn never_stored(mut response: Response<Body>) -> Response<Body> {
     response
 }
 
-pub(crate) fn revoke(params: &mut Params<'_>) -> Prepared<Value> {
-    let name = params.name()?;
-    answer(async move |api| {
-        api.cluster.revoke_api_token(name).await?;
-        Ok(json!({}))
-    })
+operation! {
+    /// Revoke a named API token.
+    RevokeToken {
+        /// Name of the token.
+        name: String,
+    }
+    DELETE "/v1/tokens/{*name}" -> Value;
+    tag: Credentials, needs: Administer, cost: CORE_WRITE, audit: "token.revoke";
+    answer: revoke
 }
 
-impl From<ApiTokenError> for ApiError {
-    fn from(error: ApiTokenError) -> Self {
-        let status = match error {
-            ApiTokenError::Write(error) => return error.into(),
-            ApiTokenError::Refused(ApiTokenRefusal::Unknown) => StatusCode::NOT_FOUND,
-            ApiTokenError::Refused(ApiTokenRefusal::Full | ApiTokenRefusal::Exists) => StatusCode::CONFLICT,
-            ApiTokenError::Entropy(_) => StatusCode::SERVICE_UNAVAILABLE,
-            _ => StatusCode::BAD_REQUEST,
-        };
-        Self::explained(status, error.code(), &error.to_string(), "correct the request")
-    }
-}
-
-impl From<ParseAccessRoleError> for ApiError {
-    fn from(error: ParseAccessRoleError) -> Self {
-        Self::explained(
-            StatusCode::BAD_REQUEST,
-            "bad-role",
-            &error.to_string(),
-            "correct the request",
-        )
-    }
-}
-
-impl From<AccessError> for ApiError {
-    fn from(error: AccessError) -> Self {
-        Self::explained(
-            StatusCode::BAD_REQUEST,
-            "bad-grant",
-            &error.to_string(),
-            "correct the request",
-        )
-    }
+async fn revoke(RevokeToken { name }: RevokeToken, Call { api, .. }: Call) -> Result<Value, ApiError> {
+    api.cluster.revoke_api_token(name).await?;
+    Ok(json!({}))
 }

@@ -3,7 +3,7 @@
 //! Leaders, replicas and groups are queried separately, each with its own timeout. So if one source is unavailable,
 //! only its figures are missing.
 
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use rivven_cluster::{TopicId, partition::InSyncRule};
@@ -11,8 +11,9 @@ use rivven_group::{GroupError, GroupInfo, Groups, PartitionId};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    Api, Params, Prepared, answer,
-    groups::{AT_ONCE, ask_leaders, lag_of, topics_of, view_as_node},
+    Api, Call,
+    groups::{AT_ONCE, ask_leaders, lag_of, topics_of},
+    operation::operation,
     records,
 };
 use crate::{
@@ -28,12 +29,22 @@ const MAX_GROUPS: usize = 100;
 /// for an unresponsive replica.
 const SECOND_STEP_TIME: Duration = Duration::from_secs(3);
 
-pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<TopicOffsetsBody> {
-    let topic = params.name()?;
-    answer(async move |api| view_as_node(&api, Box::pin(gather(Arc::clone(&api), topic))).await)
+operation! {
+    /// Read the offsets, the size, the leader and the lag of each partition of a topic.
+    TopicOffsets {
+        /// Name of the topic.
+        topic: String,
+    }
+    GET "/v1/offsets/{*topic}" -> TopicOffsetsBody;
+    tag: Records, needs: View, cost: GROUP_READ;
+    answer: gather
 }
 
-async fn gather(api: Arc<Api>, topic: String) -> Result<TopicOffsetsBody, ApiError> {
+/// Reads with the rights of the node, because a caller who may view the cluster need not be allowed its keys.
+async fn gather(
+    TopicOffsets { topic }: TopicOffsets,
+    Call { api, .. }: Call,
+) -> Result<TopicOffsetsBody, ApiError> {
     let manager = api.cluster.partitions();
     let id = records::client(&api).partition(&topic, 0).await?.topic_id();
     let mut partitions = assignments(&api, id);

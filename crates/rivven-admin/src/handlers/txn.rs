@@ -8,9 +8,10 @@ use rivven_cluster::{
     keys::{CompareTarget, Comparison, KeyRange, KvCompare, KvOp, KvOpResult},
     raft::keys::MAX_TXN_OPS,
 };
+use rivven_types::codes;
 
 use super::{
-    Params, Prepared, answer, answer_to,
+    Call, Rules,
     keys::{DEFAULT_LIST, MAX_LIST, WriteOptions, lifetime},
 };
 use crate::{
@@ -20,55 +21,82 @@ use crate::{
         TxnResultBody,
     },
     error::ApiError,
-    query::bad_parameter,
+    query::{bad_parameter, field::Json},
 };
 
 const EMPTY_PREFIX: &str = "an empty `prefix` would delete all keys, locks included";
 
-pub(crate) fn run(params: &mut Params<'_>) -> Prepared<TxnDoneBody, TxnBody> {
-    let options = WriteOptions::take(&mut params.query)?;
-    let record = params.record();
-    let rights = params.rights.clone();
-    answer_to(async move |api, body: TxnBody| {
-        check_length(&api.cluster, &body)?;
-        let txn = transaction(body)?;
-        let then = changes(&txn.then);
-        let otherwise = changes(&txn.otherwise);
-        // Until the result is known, either branch may run. A refused read is recorded as a whole transaction.
-        if !(then.is_empty() && otherwise.is_empty()) {
-            record.set([&then[..], &otherwise[..]].concat());
-        }
-        check_access(&rights, &txn)?;
-        let kv = options.kv(&api.cluster);
-        let done = rights.scope(kv.txn(txn)).await?;
-        record.set(if done.succeeded { then } else { otherwise });
-        Ok(TxnDoneBody {
-            revision: done.revision,
-            succeeded: done.succeeded,
-            results: done.results.iter().map(result).collect(),
-        })
+operation! {
+    /// Compare, read and write several keys atomically.
+    Txn {
+        /// Time limit and session.
+        options: WriteOptions,
+        /// Conditions and operations.
+        body: Json<TxnBody>,
+    }
+    POST "/v1/txn" -> TxnDoneBody;
+    tag: Keys, needs: Sessions, cost: CORE_WRITE, audit: "key.txn";
+    answer: run, rules: |request, _| request.options.check()
+}
+
+async fn run(Txn { options, body }: Txn, call: Call) -> Result<TxnDoneBody, ApiError> {
+    let body = body.parse(r#"{"then":[{"put":{"key":"k","value":"v"}}]}"#)?;
+    check_length(&call.api.cluster, &body)?;
+    let txn = transaction(body)?;
+    let then = changes(&txn.then);
+    let otherwise = changes(&txn.otherwise);
+    // Until the result is known, either branch may run. A refused read is recorded as a whole transaction.
+    if !(then.is_empty() && otherwise.is_empty()) {
+        call.record.set([&then[..], &otherwise[..]].concat());
+    }
+    check_access(&call.rights, &txn)?;
+    let done = options.kv(&call).txn(txn).await?;
+    call.record.set(if done.succeeded { then } else { otherwise });
+    Ok(TxnDoneBody {
+        revision: done.revision,
+        succeeded: done.succeeded,
+        results: done.results.iter().map(result).collect(),
     })
 }
 
-pub(crate) fn delete_prefix(params: &mut Params<'_>) -> Prepared<DeletedKeysBody> {
-    let prefix = params.query.require("prefix")?;
-    if prefix.is_empty() {
+operation! {
+    /// Delete the keys with a prefix.
+    DeleteKeys {
+        /// Prefix of the keys; not empty.
+        prefix: String,
+        /// Time limit and session.
+        options: WriteOptions,
+    }
+    DELETE "/v1/kv" -> DeletedKeysBody;
+    tag: Keys, needs: ChangeKeys, cost: CORE_WRITE, audit: "key.delete-range";
+    answer: delete_prefix, rules: check_deletion
+}
+
+async fn delete_prefix(
+    DeleteKeys { prefix, options }: DeleteKeys,
+    call: Call,
+) -> Result<DeletedKeysBody, ApiError> {
+    let done = options.kv(&call).txn(deletion(&prefix)).await?;
+    let result = done.results.first().map(result).unwrap_or_default();
+    Ok(DeletedKeysBody {
+        revision: done.revision,
+        deleted: result.deleted.unwrap_or(0),
+        more: result.more.unwrap_or(false),
+    })
+}
+
+fn check_deletion(request: &DeleteKeys, rules: &mut Rules) -> Result<(), ApiError> {
+    if request.prefix.is_empty() {
         return Err(bad_parameter(EMPTY_PREFIX));
     }
-    let options = WriteOptions::take(&mut params.query)?;
-    let range = KeyRange::prefix(&prefix);
-    let txn = KvTxn::new().then(KvOp::DeleteRange { range });
-    params.rules.keys = prefix;
-    params.record().set(changes(&txn.then));
-    answer(async move |api| {
-        let done = options.kv(&api.cluster).txn(txn).await?;
-        let result = done.results.first().map(result).unwrap_or_default();
-        Ok(DeletedKeysBody {
-            revision: done.revision,
-            deleted: result.deleted.unwrap_or(0),
-            more: result.more.unwrap_or(false),
-        })
-    })
+    rules.keys.clone_from(&request.prefix);
+    rules.record.set(changes(&deletion(&request.prefix).then));
+    request.options.check()
+}
+
+fn deletion(prefix: &str) -> KvTxn {
+    let range = KeyRange::prefix(prefix);
+    KvTxn::new().then(KvOp::DeleteRange { range })
 }
 
 /// Refuses lists that are too long. The replicas check that too, but each operation would have an entry in the audit log.
@@ -81,10 +109,10 @@ fn check_length(cluster: &Cluster, body: &TxnBody) -> Result<(), ApiError> {
     if length <= limit {
         return Ok(());
     }
-    Err(ApiError::bad_request(
-        "operations-out-of-range",
+    Err(ApiError::new(
+        codes::OPERATIONS_OUT_OF_RANGE,
         format!("a list of the transaction has {length} entries, the limit is {limit}"),
-        format!("split them; with feature level 9, an operator can raise `{SETTING}`"),
+        format!("split them, or let an operator raise `{SETTING}`"),
     ))
 }
 
@@ -132,8 +160,8 @@ fn each<B, T>(
 ) -> Result<Vec<T>, ApiError> {
     let converted = list.into_iter().enumerate().map(|(index, entry)| {
         convert(entry).map_err(|fault| {
-            ApiError::bad_request(
-                "bad-json",
+            ApiError::new(
+                codes::BAD_JSON,
                 format!("{name}[{index}]: {fault}"),
                 "see \"Transactions\" in docs/operating/admin-api.md",
             )

@@ -6,27 +6,26 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::{
-    Response, StatusCode,
+    HeaderMap, Response,
     body::Frame,
     header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderValue},
 };
 use rivven_cluster::{
-    Cluster, Consistency,
+    Consistency, Kv,
     keys::{KeyRange, KvEvent, KvUpdate, KvWatchError, WatchFrom},
     transport::{FairLimit, FairPermit, FairShare},
 };
+use rivven_types::{Explain as _, codes};
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::{
-    Api, Params, Prepared, Raw, caller, cluster::status_body, key_json, key_updates::KeyUpdates, respond,
-    view,
-};
+use super::{Call, cluster::status_body, key_json, key_updates::KeyUpdates, operation::operation};
 use crate::{
-    api::StatusBody,
-    error::{Answer, ApiError, Body, EVENT_STREAM, ErrorBody, JSON},
+    api::{ChangesBody, ListingBody, StatusBody},
+    error::{Answer, ApiError, Body, EVENT_STREAM, ErrorBody, JSON, ok},
     pieces::{Pieces, Step, Writer},
     query::bad_parameter,
+    schema::Raw,
     server::MAX_WATCHES,
 };
 
@@ -51,14 +50,31 @@ pub(crate) fn limit(permits: usize) -> FairLimit<String> {
 /// Header with the `id` of the last event that a client has seen. A browser sends it when it reconnects.
 const LAST_EVENT_ID: &str = "last-event-id";
 
+operation! {
+    /// Follow the keys with a prefix as server-sent events.
+    Watch {
+        /// Prefix of the keys. Default: all keys.
+        prefix: Option<String>,
+        /// First revision of interest. Default: a snapshot of the keys, and then their changes.
+        from_revision: Option<u64>,
+    }
+    GET "/v1/watch" -> Raw as EVENT_STREAM[ListingBody, ChangesBody, ErrorBody];
+    tag: Keys, needs: ReadKeys, cost: CORE_READ, audit: "key.read";
+    respond: keys, rules: |request, rules| rules.keys = request.prefix.clone().unwrap_or_default()
+}
+
 /// Watches keys from the revision after the header `Last-Event-ID` of a client that reconnects, else from the parameter
 /// `from_revision`, which such a client repeats unchanged. Without both, sends a snapshot of the current keys first.
-pub(crate) fn keys(params: &mut Params<'_>) -> Prepared<Raw> {
-    let prefix = params.query.take("prefix").unwrap_or_default();
-    let named = params.query.take_number("from_revision")?;
-    let last_seen = params.headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty());
-    let from_revision: Option<u64> = match last_seen {
-        None => named,
+async fn keys(
+    Watch {
+        prefix,
+        from_revision,
+    }: Watch,
+    call: Call,
+) -> Answer {
+    let last_seen = call.headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty());
+    let from_revision = match last_seen {
+        None => from_revision,
         Some(id) => {
             let revision = id.to_str().ok().and_then(|id| id.parse::<u64>().ok());
             let revision = revision
@@ -66,22 +82,19 @@ pub(crate) fn keys(params: &mut Params<'_>) -> Prepared<Raw> {
             Some(revision.saturating_add(1))
         }
     };
-    params.rules.keys = prefix.clone();
-    respond(async move |api, _| {
-        let permit = acquire_permit(&api)?;
-        let from = match from_revision {
-            None => WatchFrom::Current,
-            Some(revision) => {
-                if let Some(current) = never_reached(&api.cluster, revision).await? {
-                    let end = event("end", Some(""), &future_revision(current));
-                    return Ok(events(permit, stream::iter([end.into()])));
-                }
-                WatchFrom::Revision(revision)
+    let permit = acquire_permit(&call)?;
+    let from = match from_revision {
+        None => WatchFrom::Current,
+        Some(revision) => {
+            if let Some(current) = never_reached(&call.kv(), revision).await? {
+                let end = event("end", Some(""), &future_revision(current).body());
+                return Ok(events(permit, stream::iter([end.into()])));
             }
-        };
-        let watch = KeyUpdates::new(&api, KeyRange::prefix(prefix), from)?;
-        Ok(events(permit, in_pieces(watch, next_pieces)))
-    })
+            WatchFrom::Revision(revision)
+        }
+    };
+    let watch = KeyUpdates::new(&call, KeyRange::prefix(prefix.unwrap_or_default()), from)?;
+    Ok(events(permit, in_pieces(watch, next_pieces)))
 }
 
 /// Pieces of the next text of a watch, and the watch unless it has ended.
@@ -101,9 +114,8 @@ pub(super) fn in_pieces<W>(watch: W, next: fn(W) -> NextText<W>) -> impl Stream<
 }
 
 /// Whether the client requests server-sent events by name, and does not prefer JSON (RFC 9110, section 12.5.1).
-pub(super) fn is_requested(params: &mut Params<'_>) -> bool {
-    params.rules.varies = true;
-    let lines = params.headers.get_all(ACCEPT).iter();
+pub(crate) fn is_requested(headers: &HeaderMap) -> bool {
+    let lines = headers.get_all(ACCEPT).iter();
     let ranges = lines
         .filter_map(|line| line.to_str().ok())
         .flat_map(|line| line.split(','));
@@ -123,12 +135,12 @@ pub(super) fn is_requested(params: &mut Params<'_>) -> bool {
 
 /// Returns the current revision if this cluster has never reached the revision before `from`. The client has then
 /// watched another cluster, and would wait without an error until this one has as many changes.
-async fn never_reached(cluster: &Cluster, from: u64) -> Result<Option<u64>, ApiError> {
+async fn never_reached(kv: &Kv, from: u64) -> Result<Option<u64>, ApiError> {
     let everything = KeyRange::prefix("");
     let mut now = 0;
     // A node that lags asks the leader before it rejects the revision.
     for consistency in [Consistency::Stale, Consistency::Linearizable] {
-        let listing = cluster.kv().range(&everything, None, 0, consistency).await?;
+        let listing = kv.range(&everything, None, 0, consistency).await?;
         now = listing.revision;
         if from <= now.saturating_add(1) {
             return Ok(None);
@@ -137,33 +149,42 @@ async fn never_reached(cluster: &Cluster, from: u64) -> Result<Option<u64>, ApiE
     Ok(Some(now))
 }
 
-pub(super) fn future_revision(current: u64) -> ErrorBody {
-    ErrorBody {
-        code: "future-revision".to_owned(),
-        message: format!(
+pub(super) fn future_revision(current: u64) -> ApiError {
+    ApiError::new(
+        codes::FUTURE_REVISION,
+        format!(
             "this cluster is at revision {current}, so the last seen revision belongs to another cluster"
         ),
-        remedy: "begin a new watch".to_owned(),
-    }
+        "begin a new watch",
+    )
+}
+
+operation! {
+    /// Read or follow the role, term and log indexes of the node.
+    Status
+    GET "/v1/status" -> StatusBody as EVENT_STREAM[StatusBody];
+    tag: Monitoring, needs: View, cost: CORE_READ;
+    respond: status
 }
 
 /// Shows the status, or follows it for a client that requests server-sent events.
-pub(crate) fn status(params: &mut Params<'_>) -> Prepared<StatusBody> {
-    if is_requested(params) {
-        return respond(async |api, _| serve_status(&api));
+async fn status(_: Status, call: Call) -> Answer {
+    match call.follows {
+        true => serve_status(&call),
+        false => ok(&status_body(call.api.cluster.status())),
     }
-    view(|cluster| status_body(cluster.status()))
 }
 
 /// Sends the current status of the node, then the latest status after each change.
-fn serve_status(api: &Api) -> Answer {
-    let of_status = acquire(&api.status_watches).ok_or_else(|| {
+fn serve_status(call: &Call) -> Answer {
+    let api = &call.api;
+    let of_status = acquire(&api.status_watches, call).ok_or_else(|| {
         too_many(
             format!("this node serves {MAX_STATUS_WATCHES} watches of its status already"),
             "end one, or poll GET /v1/status",
         )
     })?;
-    let permit = acquire_permit(api)?;
+    let permit = acquire_permit(call)?;
     let active = (api.cluster.watch(), Duration::ZERO);
     let texts = stream::unfold(Some(active), |active| async {
         let (mut watch, pause) = active?;
@@ -179,8 +200,9 @@ fn serve_status(api: &Api) -> Answer {
     Ok(events(permit, texts.map(|text: String| text.into())))
 }
 
-pub(super) fn acquire_permit(api: &Api) -> Result<FairPermit, ApiError> {
-    acquire(&api.watches).ok_or_else(|| {
+pub(super) fn acquire_permit(call: &Call) -> Result<FairPermit, ApiError> {
+    let api = &call.api;
+    acquire(&api.watches, call).ok_or_else(|| {
         let full = format!("this node serves {} watches already", api.max_watches);
         if api.max_watches == MAX_WATCHES {
             return too_many(full, "ask another node, or end a watch");
@@ -192,20 +214,15 @@ pub(super) fn acquire_permit(api: &Api) -> Result<FairPermit, ApiError> {
     })
 }
 
-fn acquire(limit: &FairLimit<String>) -> Option<FairPermit> {
-    let permit = limit.try_acquire(caller())?;
+fn acquire(limit: &FairLimit<String>, call: &Call) -> Option<FairPermit> {
+    let permit = limit.try_acquire(call.caller())?;
     // A caller does not replace its own watches.
     permit.set_idle(false);
     Some(permit)
 }
 
 fn too_many(message: String, remedy: &str) -> ApiError {
-    ApiError::new(
-        StatusCode::SERVICE_UNAVAILABLE,
-        "too-many-watches",
-        message,
-        remedy,
-    )
+    ApiError::new(codes::TOO_MANY_WATCHES, message, remedy)
 }
 
 /// Response that streams `pieces` until another caller takes the permit.
@@ -257,7 +274,7 @@ async fn write_next(out: &mut Writer, watch: &mut KeyUpdates) -> bool {
             // A browser reconnects by itself. The empty id makes it forget the compacted revision, so that it starts
             // with the current keys (section 9.2.6).
             let id = matches!(error, KvWatchError::Compacted { .. }).then_some("");
-            out.text(event("end", id, &ended(&error)));
+            out.text(event("end", id, &ended(&error).body()));
             return false;
         }
     }
@@ -286,35 +303,21 @@ async fn write_changes(out: &mut Writer, mut events: &[KvEvent]) {
     }
 }
 
-pub(super) fn ended(error: &KvWatchError) -> ErrorBody {
-    let message = error.to_string();
-    let (cause, remedy) = match error {
-        KvWatchError::Lost { cause } => (
-            cause.as_str(),
+pub(super) fn ended(error: &KvWatchError) -> ApiError {
+    match error {
+        KvWatchError::Lost { cause } => ApiError::new(
+            codes::WATCH_LOST,
+            cause,
             "continue at another node, with the header Last-Event-ID",
         ),
-        _ => message
-            .split_once("; ")
-            .unwrap_or((&message, "begin a new watch")),
-    };
-    ErrorBody {
-        code: error.code().to_owned(),
-        message: cause.to_owned(),
-        remedy: remedy.to_owned(),
+        _ => error.explain().into(),
     }
 }
 
 /// Last event of a watch that begins with the current state, and so needs no position to continue.
 pub(super) fn end_without_position(error: &KvWatchError) -> String {
-    let remedy = "begin a new watch at another node".to_owned();
-    event(
-        "end",
-        None::<u64>,
-        &ErrorBody {
-            remedy,
-            ..ended(error)
-        },
-    )
+    let end = ended(error).with_remedy("begin a new watch at another node");
+    event("end", None::<u64>, &end.body())
 }
 
 /// Formats an event. JSON contains no line breaks, so one data line is enough.

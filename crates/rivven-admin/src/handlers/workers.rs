@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, thread::available_parallelism};
 
-use hyper::StatusCode;
 use rivven_cluster::transport::TaskGroup;
+use rivven_types::codes;
 use tokio::sync::Semaphore;
 
 use crate::error::ApiError;
@@ -48,12 +48,7 @@ impl Workers {
         });
         converted.await.unwrap_or_else(|error| {
             let cause = format!("the records were not converted: {error}");
-            Err(ApiError::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "shutting-down",
-                cause,
-                "ask another node",
-            ))
+            Err(ApiError::new(codes::SHUTTING_DOWN, cause, "ask another node"))
         })
     }
 }

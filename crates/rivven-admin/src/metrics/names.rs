@@ -3,9 +3,6 @@
 use rivven_cluster::{raft, transport};
 use rivven_types::{Metric, define_metrics};
 
-/// Prefix of every name.
-const PREFIX: &str = "rivven_";
-
 define_metrics! {
     BUILD_INFO = "rivven_build_info", Gauge, &["version"],
         "Always 1; the label is the release that this node runs.";
@@ -87,12 +84,9 @@ define_metrics! {
         "Series that were not created because of the limits of 20,000 series, and 5,000 topics or groups.";
 }
 
-/// Name and definition of each metric that `GET /metrics` of a node reports.
-///
-/// The libraries of a node report their metrics without the prefix `rivven_`, which the recorder adds.
-pub fn reported_metrics() -> impl Iterator<Item = (String, &'static Metric)> {
-    let own = METRICS.iter().map(|metric| (metric.name.to_owned(), metric));
-    own.chain(libraries().map(|metric| (prefixed(metric.name), metric)))
+/// Definition of each metric that `GET /metrics` of a node without services reports.
+pub fn reported_metrics() -> impl Iterator<Item = &'static Metric> {
+    METRICS.iter().chain(libraries())
 }
 
 fn libraries() -> impl Iterator<Item = &'static Metric> {
@@ -108,9 +102,4 @@ fn libraries() -> impl Iterator<Item = &'static Metric> {
 /// Definition of the library metric `name`.
 pub(super) fn of_library(name: &str) -> Option<&'static Metric> {
     libraries().find(|metric| metric.name == name)
-}
-
-/// Name under which the library metric `name` is reported.
-pub(super) fn prefixed(name: &str) -> String {
-    format!("{PREFIX}{name}")
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use rivven_cluster::{
     Cluster,
     lifecycle::{BackupKind, BackupOutlook},
-    monitoring::{Measurements, Role, StateCondition, StateStatus},
+    monitoring::{Measurements, ProblemKind, Role, StateCondition, StateStatus},
     raft::storage::DiskUsage,
 };
 
@@ -43,8 +43,12 @@ pub(super) fn samples(cluster: &Cluster) -> Vec<Sample> {
 
 fn state(cluster: &Cluster, measured: &Measurements) -> Vec<Sample> {
     let status = cluster.status();
-    let codes: BTreeSet<_> = status.problems.iter().map(|problem| problem.code).collect();
-    let has = |code: &str| u64::from(codes.contains(code));
+    let codes: BTreeSet<_> = status
+        .problems
+        .iter()
+        .map(|problem| problem.code.as_str())
+        .collect();
+    let has = |kind: ProblemKind| u64::from(codes.contains(kind.code()));
     let members = cluster.members().list();
     let alive = members.iter().filter(|member| member.state == "alive").count();
     let ready = cluster.readiness().iter().all(|check| check.ok);
@@ -54,12 +58,12 @@ fn state(cluster: &Cluster, measured: &Measurements) -> Vec<Sample> {
         (QUORUM_VOTERS, measured.voters as u64),
         (QUORUM_VOTERS_LIVE, measured.live_voters as u64),
         (QUORUM_FAILURES_TOLERATED, measured.failures_tolerated as u64),
-        (RAFT_NO_QUORUM, has("no-quorum")),
+        (RAFT_NO_QUORUM, has(ProblemKind::NoQuorum)),
         (RAFT_TERM, status.term),
         (RAFT_IS_LEADER, u64::from(status.role == Role::Leader)),
         (RAFT_COMMIT_INDEX, status.commit_index),
         (RAFT_APPLIED_INDEX, status.applied_index),
-        (RAFT_REPLICAS_DIFFER, has("replicas-differ")),
+        (RAFT_REPLICAS_DIFFER, has(ProblemKind::ReplicasDiffer)),
         (MEMBERS_ALIVE, alive as u64),
         (PARTITIONS, measured.partitions.all),
         (PARTITIONS_LEADERLESS, measured.partitions.leaderless),
@@ -87,7 +91,7 @@ fn state(cluster: &Cluster, measured: &Measurements) -> Vec<Sample> {
     samples.extend(
         codes
             .iter()
-            .map(|code| (NODE_PROBLEM, Some(("code", (*code).into())), 1)),
+            .map(|code| (NODE_PROBLEM, Some(("code", (*code).to_owned().into())), 1)),
     );
     samples.extend(status.states.iter().flat_map(own_state));
     samples

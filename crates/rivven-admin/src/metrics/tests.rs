@@ -131,13 +131,13 @@ async fn a_new_group_replaces_those_that_are_gone_before_they_expire() {
 fn the_series_of_a_peer_go_with_its_last_handle() {
     let recorder = MetricsRecorder::default();
     let handle = with_local_recorder(&recorder, || {
-        counter!("transport_transfer_bytes_total", "peer" => "4").increment(1);
-        gauge!("raft_follower_lag_entries", "peer" => "4")
+        counter!("rivven_transport_transfer_bytes_total", "peer" => "4").increment(1);
+        gauge!("rivven_raft_follower_lag_entries", "peer" => "4")
     });
     assert!(
         recorder
             .render()
-            .contains("transport_transfer_bytes_total{peer=\"4\"} 1\n")
+            .contains("rivven_transport_transfer_bytes_total{peer=\"4\"} 1\n")
     );
     drop(handle);
     assert!(!recorder.render().contains("peer=\"4\""));
@@ -153,25 +153,25 @@ fn one_name_is_of_one_kind() {
 }
 
 #[test]
-fn metrics_of_libraries_keep_their_former_names_beside_the_new_ones() {
-    let text = recorded(|| gauge!("raft_members_voters").set(3.0));
+fn a_metric_of_a_library_appears_once_with_its_description() {
+    let text = recorded(|| gauge!("rivven_raft_members_voters").set(3.0));
     let expected = "# HELP rivven_raft_members_voters Voters, as applied by this node.\n\
-                    # TYPE rivven_raft_members_voters gauge\nrivven_raft_members_voters 3\n\
-                    # HELP raft_members_voters Former name of rivven_raft_members_voters.\n\
-                    # TYPE raft_members_voters gauge\nraft_members_voters 3\n";
+                    # TYPE rivven_raft_members_voters gauge\nrivven_raft_members_voters 3\n";
     assert!(text.starts_with(expected), "{text}");
+    assert_eq!(text.matches("raft_members_voters 3").count(), 1, "{text}");
 }
 
 #[test]
 fn every_metric_has_a_name_of_its_own_with_its_unit() {
     let mut names = BTreeSet::new();
-    for (name, metric) in names::reported_metrics() {
+    for metric in names::reported_metrics() {
+        let name = metric.name;
         let is_counter = metric.kind == rivven_types::MetricKind::Counter;
         assert_eq!(name.ends_with("_total"), is_counter, "{name}");
         assert!(
             name.starts_with("rivven_") && metric.help.ends_with('.'),
             "{name}"
         );
-        assert!(names.insert(name), "{} has two definitions", metric.name);
+        assert!(names.insert(name), "{name} has two definitions");
     }
 }

@@ -1,24 +1,20 @@
 //! Parses the dates and timestamps that users enter.
 
-use std::str::FromStr;
+use jiff::{civil::Time, fmt::temporal::Pieces, tz::Offset};
+use rivven_types::{Explanation, codes};
 
-use time::{Date, Month, Time, UtcOffset};
-
-/// Parses an RFC 3339 date into milliseconds since 1970. The text may end after the day or after the minute. A time
-/// without a zone is UTC.
+/// Parses an ISO 8601 date into milliseconds since 1970. The text may end after the day or after the minute. A time
+/// without an offset is UTC.
 #[must_use]
 pub fn date_ms(text: &str) -> Option<u64> {
-    let (date, rest) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00"));
-    let [year, month, day] = Vec::from_iter(date.split('-'))[..] else {
-        return None;
-    };
-    let month = Month::try_from(digits::<u8>(month, 2)?).ok()?;
-    let date = Date::from_calendar_date(digits(year, 4)?, month, digits(day, 2)?).ok()?;
-    let (time, zone) = rest.split_at(rest.find(['Z', 'z', '+', '-']).unwrap_or(rest.len()));
-    let moment = date
-        .with_time(time_of_day(time.trim_end())?)
-        .assume_offset(offset(zone)?);
-    u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).ok()
+    // Git and `date` print a space before the offset.
+    let text = text.replace(" +", "+").replace(" -", "-");
+    let pieces = Pieces::parse(&text).ok()?;
+    // The name of a zone is not looked up, so it cannot stand for an offset.
+    let default = pieces.time_zone_annotation().is_none().then_some(Offset::UTC);
+    let offset = pieces.to_numeric_offset().or(default)?;
+    let time = pieces.date().to_datetime(pieces.time().unwrap_or(Time::MIN));
+    u64::try_from(offset.to_timestamp(time).ok()?.as_millisecond()).ok()
 }
 
 /// Checks that the timestamp `number` is in milliseconds. A timestamp in seconds would be misread as a time in 1970. A
@@ -28,8 +24,8 @@ pub fn date_ms(text: &str) -> Option<u64> {
 /// message.
 ///
 /// # Errors
-/// The timestamp seems to be in another unit. The message suggests the value in milliseconds.
-pub fn checked_ms(prefix: &str, number: u64) -> Result<u64, String> {
+/// The timestamp seems to be in another unit. The remedy gives the value in milliseconds.
+pub fn checked_ms(prefix: &str, number: u64) -> Result<u64, Explanation> {
     // A timestamp in milliseconds has 12 to 14 digits if it lies between the years 1973 and 5138.
     let (unit, time_ms) = match number.checked_ilog10().map_or(1, |log| log + 1) {
         9..=11 => ("seconds", number * 1_000),
@@ -37,42 +33,9 @@ pub fn checked_ms(prefix: &str, number: u64) -> Result<u64, String> {
         18.. => ("nanoseconds", number / 1_000_000),
         _ => return Ok(number),
     };
-    Err(format!(
-        "{prefix}{number} seems to be in {unit}; write milliseconds, as in {prefix}{time_ms}, or a date"
-    ))
-}
-
-fn time_of_day(text: &str) -> Option<Time> {
-    let (hour, minute, second) = match Vec::from_iter(text.split(':'))[..] {
-        [hour, minute] => (hour, minute, "00"),
-        [hour, minute, second] => (hour, minute, second),
-        _ => return None,
-    };
-    let (second, fraction) = second.split_once(['.', ',']).unwrap_or((second, ""));
-    let nanos = digits(&format!("{fraction:0<9}"), 9)?;
-    Time::from_hms_nano(digits(hour, 2)?, digits(minute, 2)?, digits(second, 2)?, nanos).ok()
-}
-
-fn offset(zone: &str) -> Option<UtcOffset> {
-    let (sign, rest) = match zone.split_at_checked(1) {
-        None | Some(("Z" | "z", "")) => return Some(UtcOffset::UTC),
-        Some(("+", rest)) => (1, rest),
-        Some(("-", rest)) => (-1, rest),
-        Some(_) => return None,
-    };
-    let (hours, minutes) = rest.split_once(':').or_else(|| rest.split_at_checked(2))?;
-    UtcOffset::from_hms(
-        sign * digits::<i8>(hours, 2)?,
-        sign * digits::<i8>(minutes, 2)?,
-        0,
-    )
-    .ok()
-}
-
-/// Parses a number that has exactly `count` digits.
-fn digits<T: FromStr>(text: &str, count: usize) -> Option<T> {
-    let is_plain = text.len() == count && text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|_| is_plain)
+    let cause = format!("{prefix}{number} seems to be in {unit}");
+    let remedy = format!("write milliseconds, as in {prefix}{time_ms}, or a date");
+    Err(Explanation::new(codes::BAD_PARAMETER, cause).with_remedy(remedy))
 }
 
 #[cfg(test)]
@@ -98,6 +61,7 @@ mod tests {
             "1969-12-31",
             "2026-01-01T24:00",
             "2026-01-01 10:00 CET",
+            "2026-01-01T10:00[Europe/Berlin]",
             "2026-01-01T10:00+é",
         ] {
             assert_eq!(date_ms(wrong), None, "{wrong}");
@@ -110,6 +74,8 @@ mod tests {
             assert!(
                 checked_ms("@", 1_767_225_600 * factor)
                     .unwrap_err()
+                    .remedy
+                    .unwrap()
                     .contains("@1767225600000,")
             );
         }

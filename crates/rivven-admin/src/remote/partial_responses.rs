@@ -11,6 +11,7 @@ use futures_util::FutureExt as _;
 use http_body_util::BodyExt as _;
 use hyper::{Response, StatusCode};
 use rivven_cluster::membership::InstanceId;
+use rivven_types::codes;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout_at},
@@ -178,8 +179,7 @@ impl Rest {
 
 async fn too_many() -> RemoteAnswer {
     let error = ApiError::new(
-        StatusCode::SERVICE_UNAVAILABLE,
-        "too-many-answers",
+        codes::TOO_MANY_ANSWERS,
         format!(
             "the rest of {MAX_PER_CALLER} answers to this program, or of {MAX_UNFINISHED_ANSWERS} in all, has not been \
              requested yet (fixed limits)"

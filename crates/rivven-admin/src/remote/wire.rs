@@ -3,14 +3,17 @@
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Method, Request, header::HeaderMap};
-use rivven_cluster::transport::{
-    admission::{Cost, Declaration},
-    identity::{Role, Roles},
-    methods,
+use rivven_cluster::{
+    identity::Rights,
+    transport::{
+        admission::{Cost, Declaration},
+        identity::{Role, Roles},
+        methods,
+    },
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{MAX_BODY_BYTES, MAX_HEADER_BYTES, access::check::OverQuic};
+use crate::{access::check::OverQuic, server::MAX_HEADER_BYTES, service::MAX_BODY_BYTES};
 
 /// Maximum size of one part of an answer: 1 MiB.
 pub const MAX_PART_BYTES: usize = 1 << 20;
@@ -70,12 +73,12 @@ pub struct AnswerPart {
 }
 
 impl RemoteRequest {
-    /// HTTP request of the current principal.
-    pub(super) fn into_http(self) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
+    /// HTTP request of the caller with `rights`.
+    pub(super) fn into_http(self, rights: &Rights) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
         let mut request = Request::builder()
             .method(Method::from_bytes(self.method.as_bytes())?)
             .uri(self.target)
-            .extension(OverQuic);
+            .extension(OverQuic(rights.sender().cloned()));
         for (name, value) in self.headers {
             request = request.header(name, value.as_ref());
         }
@@ -107,7 +110,7 @@ mod tests {
     #[test]
     fn only_valid_http_becomes_a_request_over_quic() {
         let valid = request("GET", "/v1/kv/a?limit=1", ("accept", "text/event-stream"));
-        let made = valid.into_http().unwrap();
+        let made = valid.into_http(&Rights::MEMBER).unwrap();
         assert_eq!(made.uri().query(), Some("limit=1"));
         assert_eq!(made.headers()["accept"], "text/event-stream");
         assert!(made.extensions().get::<OverQuic>().is_some());
@@ -118,7 +121,7 @@ mod tests {
             ("GET", "/", ("a", "b\r\nc: d")),
         ] {
             let bad = request(method, target, header);
-            assert!(bad.clone().into_http().is_err(), "{bad:?}");
+            assert!(bad.clone().into_http(&Rights::MEMBER).is_err(), "{bad:?}");
         }
     }
 

@@ -1,30 +1,36 @@
-//! OpenAPI document, made from the table of endpoints.
-//!
-//! Paths, permissions and bodies come from the rows. Query parameters are those that a handler asks for.
+//! OpenAPI document, made from the declarations of the operations.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
 use bytes::Bytes;
-use hyper::HeaderMap;
-use rivven_cluster::identity::Rights;
+use rivven_types::{Explanation, codes};
 use serde::de::{Error as _, value::Error};
 use serde_json::{Map, Value, json};
 
-use super::{
-    endpoints::ROUTES,
-    route::{Route, split},
-    schema::{Describe, Described as _, Schemas, choice, unsigned},
-    tags,
-};
+use super::routes::{routes, tags};
 use crate::{
     access::{founding, permission::Permission},
-    error::{BYTES, EVENT_STREAM, ErrorBody, JSON, TEXT},
-    handlers::{Params, Rules},
-    query::{Asked, Kind, Query},
+    error::{Answer, BYTES, EVENT_STREAM, ErrorBody, JSON, TEXT, plain},
+    handlers::{
+        Call,
+        operation::{Route, operation},
+    },
+    query::field::{Description, Kind},
+    schema::{Describe, Described as _, Raw, Schemas, choice, unsigned},
 };
 
-/// Query parameter, and whether it is required.
-type Parameter = (Asked, bool);
+operation! {
+    /// Read the description of this API.
+    Openapi
+    GET "/v1/openapi.json" -> Raw as JSON;
+    tag: Cluster, needs: Open, cost: CORE_READ;
+    respond: serve
+}
+
+async fn serve(_: Openapi, _: Call) -> Answer {
+    let document = document().map_err(|cause| Explanation::new(codes::INTERNAL, cause))?;
+    Ok(plain(StatusCode::OK, JSON, document))
+}
 
 /// The document as JSON, or the reason why an endpoint cannot be described. Made at the first request.
 pub(crate) fn document() -> Result<Bytes, String> {
@@ -35,12 +41,14 @@ pub(crate) fn document() -> Result<Bytes, String> {
 fn make() -> Result<Value, String> {
     let mut paths = BTreeMap::<_, Map<_, _>>::new();
     let mut schemas = Schemas::new();
-    for route in ROUTES {
-        let operation = operation(route, &mut schemas).map_err(|error| format!("{}: {error}", route.name))?;
-        let methods = paths.entry(route.path.replace("{*", "{")).or_default();
+    for route in routes() {
+        let operation = describe(route, &mut schemas).map_err(|error| format!("{}: {error}", route.name))?;
+        let methods = paths.entry(route.shown_path()).or_default();
         methods.insert(route.method.to_lowercase(), operation);
     }
-    add_topic_settings(&mut schemas)?;
+    let tags = tags()
+        .into_iter()
+        .map(|tag| json!({ "name": tag.name(), "description": tag.description() }));
     widen_producer_time(&mut schemas);
     Ok(json!({
         "openapi": "3.1.0",
@@ -52,7 +60,7 @@ fn make() -> Result<Value, String> {
         },
         // Relative to this document, so that it also holds below a prefix.
         "servers": [{ "url": ".." }],
-        "tags": tags::list(),
+        "tags": tags.collect::<Vec<_>>(),
         "paths": paths,
         "components": {
             "schemas": schemas,
@@ -63,23 +71,6 @@ fn make() -> Result<Value, String> {
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
         },
     }))
-}
-
-/// Adds the field that the handlers of topics write beside those of their bodies, which can get no new fields.
-fn add_topic_settings(schemas: &mut Schemas) -> Result<(), String> {
-    let settings = json!({
-        "description": "Settings of the topic itself, if it has any. Only below /v1/topics.",
-        "type": "object",
-        "additionalProperties": { "type": "string" },
-    });
-    for name in ["TopicBody", "AssignmentsBody"] {
-        let fields = schemas
-            .get_mut(name)
-            .and_then(|schema| schema.get_mut("properties")?.as_object_mut());
-        let fields = fields.ok_or_else(|| format!("{name} has no schema"))?;
-        fields.insert("settings".to_owned(), settings.clone());
-    }
-    Ok(())
 }
 
 /// Leaves the type of a record's `producer_time_ms` open.
@@ -97,29 +88,26 @@ fn widen_producer_time(schemas: &mut Schemas) {
     }
 }
 
-fn operation(route: &Route, schemas: &mut Schemas) -> Result<Value, Error> {
-    let (rules, query) = parameters(route)?;
-    let has = |name| query.iter().any(|(asked, _)| asked.name == name);
-    let name = route.name.to_lowercase();
-    let (description, security) = access(route.permission, has("plan"));
-    let tag = tags::of_path(route.path).ok_or_else(|| Error::custom("give its path a tag in `tags.rs`"))?;
+fn describe(route: &Route, schemas: &mut Schemas) -> Result<Value, Error> {
+    let fields = route.fields();
+    let (description, security) = access(route.permission, fields.has("plan"));
     let mut operation = json!({
-        "operationId": name,
-        "tags": [tag],
+        "operationId": snake_case(route.name),
+        "tags": [route.tag.name()],
         "summary": route.summary.trim_end_matches('.'),
         "description": description,
         "security": security,
         // Counts against the rates of services, and is refused first when memory is short.
         "x-rivven-service": route.cost.is_service(),
-        "parameters": parameter_list(route, &rules, &query),
-        "responses": responses(route, has("start_after"), schemas)?,
+        "parameters": parameter_list(route, &fields),
+        "responses": responses(route, fields.has("start_after"), schemas)?,
     });
-    if let Some(fields) = operation.as_object_mut().filter(|_| rules.takes_body) {
-        let body = match (route.request)(schemas)? {
+    if let Some((operation, describe_body)) = operation.as_object_mut().zip(fields.body) {
+        let body = match describe_body(schemas)? {
             Some(schema) => json!({ "required": true, "content": { JSON: { "schema": schema } } }),
             None => json!({ "content": { BYTES: raw(BYTES) } }),
         };
-        fields.insert("requestBody".to_owned(), body);
+        operation.insert("requestBody".to_owned(), body);
     }
     Ok(operation)
 }
@@ -141,69 +129,46 @@ fn access(permission: Permission, has_plan: bool) -> (String, Value) {
     }
 }
 
-/// Rules of a route, and its query parameters.
-fn parameters(route: &Route) -> Result<(Rules, Vec<Parameter>), Error> {
-    let prepare = |given: &[Asked]| {
-        let mut params = Params {
-            argument: "1",
-            query: Query::recording(given),
-            headers: &HeaderMap::new(),
-            rights: Rights::MEMBER,
-            rules: Rules::new(route.permission, route.cost),
-        };
-        let prepared = (route.prepare)(&mut params).map(|_| params.rules);
-        (prepared, params.query.into_asked())
-    };
-    // A handler stops at a missing parameter, so it gets all that it has asked for until it is satisfied.
-    let mut given = Vec::new();
-    let (rules, asked) = loop {
-        match prepare(&given) {
-            (Ok(rules), asked) => break (rules, asked),
-            (Err(_), asked) if asked.len() > given.len() => given = asked,
-            (Err(error), _) => return Err(Error::custom(error.body.message)),
+fn snake_case(name: &str) -> String {
+    let mut text = String::new();
+    for letter in name.chars() {
+        if letter.is_ascii_uppercase() && !text.is_empty() {
+            text.push('_');
         }
-    };
-    let with_need = asked.into_iter().map(|asked| {
-        let others = given.iter().filter(|other| other.name != asked.name);
-        let is_required = prepare(&others.cloned().collect::<Vec<_>>()).0.is_err();
-        (asked, is_required)
-    });
-    Ok((rules, with_need.collect()))
+        text.push(letter.to_ascii_lowercase());
+    }
+    text
 }
 
-fn parameter_list(route: &Route, rules: &Rules, query: &[Parameter]) -> Vec<Value> {
+fn parameter_list(route: &Route, fields: &Description) -> Vec<Value> {
     let text = |is_required| json!({ "type": "string", "minLength": u8::from(is_required) });
     let mut list = Vec::new();
-    if let Some((_, name, _)) = split(route.path) {
-        let schema = if name == "id" {
-            unsigned(u64::MAX)
-        } else {
-            text(true)
+    for field in &fields.parameters {
+        let schema = match field.kind {
+            Kind::Text => text(field.is_required),
+            Kind::Flag => json!({ "type": "boolean" }),
+            Kind::Number { maximum } => unsigned(maximum),
+            Kind::Choice(names) => choice(names),
         };
-        list.push(parameter("path", name.trim_start_matches('*'), true, schema));
+        list.push(json!({
+            "in": if route.argument_name() == Some(field.name) { "path" } else { "query" },
+            "name": field.name,
+            "description": field.text,
+            "required": field.is_required,
+            "schema": schema,
+        }));
     }
-    for (asked, is_required) in query {
-        let schema = match &asked.kind {
-            Kind::Text => text(*is_required),
-            Kind::Number { maximum } => unsigned(*maximum),
-            Kind::Choice(names) if names == &["true", "false"] => json!({ "type": "boolean" }),
-            Kind::Choice(names) => choice(&names.iter().map(String::as_str).collect::<Vec<_>>()),
-        };
-        list.push(parameter("query", &asked.name, *is_required, schema));
-    }
-    let has_tag = rules.shows_partition_map || route.path.starts_with("/v1/kv") && route.method == "GET";
     for (header, applies) in [
-        ("If-Match", rules.changes_key),
-        ("If-None-Match", rules.changes_key || has_tag),
+        ("If-Match", route.changes_key()),
+        ("If-None-Match", route.etag.is_some()),
         (founding::NAME, true),
     ] {
-        list.extend(applies.then(|| parameter("header", header, false, text(false))));
+        list.extend(
+            applies
+                .then(|| json!({ "in": "header", "name": header, "required": false, "schema": text(false) })),
+        );
     }
     list
-}
-
-fn parameter(place: &str, name: &str, is_required: bool, schema: Value) -> Value {
-    json!({ "in": place, "name": name, "required": is_required, "schema": schema })
 }
 
 fn responses(route: &Route, has_pages: bool, schemas: &mut Schemas) -> Result<Value, Error> {

@@ -1,20 +1,25 @@
-//! Requests and their routes, and the table of endpoints against the guide.
+//! Requests and their routes, and the OpenAPI document.
 
 use std::collections::BTreeSet;
 
-use super::*;
-use crate::access::permission::Permission;
+use rivven_cluster::membership::MemberRole;
+
+use super::{routes::ops, *};
+use crate::handlers::{
+    members::ChangeOptions,
+    operation::{Operation as _, split},
+    partitions::PlanQuery,
+};
 
 fn found(target: &str) -> Result<Rules, (u16, String)> {
     let (method, target) = target.split_once(' ').unwrap();
-    let (path, query) = match target.split_once('?') {
-        Some((path, query)) => (path, Some(query)),
-        None => (target, None),
-    };
-    let method = method.parse().unwrap();
-    let found = find(&method, path, query, &HeaderMap::new(), Rights::MEMBER);
-    let rules = found.map(|(rules, _)| rules);
-    rules.map_err(|error| (error.status.as_u16(), error.body.code))
+    let found = find(
+        &method.parse().unwrap(),
+        &target.parse().unwrap(),
+        &HeaderMap::new(),
+    );
+    let rules = found.map(|found| found.rules);
+    rules.map_err(|error| (error.status().as_u16(), error.explanation.code))
 }
 
 #[test]
@@ -80,7 +85,7 @@ fn invalid_requests_are_refused_with_their_status() {
             POST /v1/rebalance?from=1&to=4, POST /v1/rebalance?move=orders/3&from=1&to=4&exclude=2,
             POST /v1/unclean-elections?topic=a&partition=0&node=1, PUT /v1/nodes/3/weight,
             PUT /v1/nodes/3/weight?percent=70000
-        400 bad-encoding: GET /v1/kv/%zz
+        400 bad-encoding: GET /v1/kv/%ff
     ";
     let mut expected = (0, String::new());
     for case in cases
@@ -102,19 +107,19 @@ fn invalid_requests_are_refused_with_their_status() {
 
 /// Path with `argument` in place of its parameter.
 fn filled(path: &str, argument: &str) -> String {
-    match route::split(path) {
+    match split(path) {
         Some((before, _, after)) => format!("{before}{argument}{after}"),
         None => path.to_owned(),
     }
 }
 
 #[test]
-fn every_endpoint_is_served_by_its_own_row_with_its_permission() {
-    for route in ROUTES {
+fn every_operation_is_served_by_its_own_route_with_its_permission() {
+    for route in routes() {
         let method = route.method;
         let path = filled(route.path, "7");
         let is_match = |other: &&Route| other.method == method && other.argument(&path).is_some();
-        assert_eq!(ROUTES.iter().filter(is_match).count(), 1, "{method} {path}");
+        assert_eq!(routes().filter(is_match).count(), 1, "{method} {path}");
         let query = match (method, path.as_str()) {
             ("POST", "/v1/features/7") => "level=3",
             ("POST", "/v1/states/7") => "skip=3",
@@ -137,28 +142,101 @@ fn every_endpoint_is_served_by_its_own_row_with_its_permission() {
 }
 
 #[test]
-fn the_guide_lists_exactly_the_declared_endpoints() {
-    let guide = include_str!("../../../../docs/operating/admin-api.md");
-    let rows = guide.lines().filter(|line| line.starts_with("| `"));
-    let codes = rows.flat_map(|row| row.split('`').skip(1).step_by(2));
-    let documented: BTreeSet<_> = codes
-        .filter_map(|code| code.split('?').next()?.split_once(' '))
-        .filter(|(method, path)| METHODS.contains(method) && path.starts_with('/'))
-        .map(|(method, path)| (method, filled(path, "{}")))
-        .collect();
-    let declared = ROUTES
-        .iter()
-        .map(|route| (route.method, filled(route.path, "{}")));
-    let declared: BTreeSet<_> = declared.collect();
-    let different: Vec<_> = declared.symmetric_difference(&documented).collect();
-    assert!(
-        different.is_empty(),
-        "only in admin-api.md, or only declared: {different:?}"
+fn every_parameter_of_a_path_is_a_required_field() {
+    for route in routes() {
+        let fields = route.fields().parameters;
+        let is_field = |name| fields.iter().any(|field| field.name == name && field.is_required);
+        assert!(route.argument_name().is_none_or(is_field), "{}", route.name);
+    }
+}
+
+#[test]
+fn the_server_reads_a_request_as_the_client_has_written_it() {
+    let options = ChangeOptions {
+        plan: true,
+        force: Some("sold & gone+50 %é".into()),
+        wait_ms: Some(5_000),
+    };
+    let plan = PlanQuery {
+        exclude: vec![3, 4],
+        pin: vec!["a".into(), "b/3".into()],
+        ..PlanQuery::default()
+    };
+    let moved = PlanQuery {
+        r#move: Some("a/3".into()),
+        from: Some(1),
+        to: Some(4),
+        ..PlanQuery::default()
+    };
+    let key = ops::GetKey {
+        key: "a/b c?%".into(),
+        ..ops::GetKey::default()
+    }
+    .encode();
+    for (method, target, expected) in [
+        (
+            "POST",
+            ops::AddMember {
+                id: 4,
+                role: Some(MemberRole::Observer),
+                options,
+            }
+            .encode()
+            .target,
+            "/v1/members/4?role=observer&plan=true&force=sold%20%26%20gone%2B50%20%25%C3%A9&wait_ms=5000",
+        ),
+        (
+            "GET",
+            ops::PlanRebalance { plan }.encode().target,
+            "/v1/rebalance/plan?exclude=3,4&pin=a,b/3",
+        ),
+        (
+            "POST",
+            ops::StartRebalance { plan: moved }.encode().target,
+            "/v1/rebalance?move=a/3&from=1&to=4",
+        ),
+        ("GET", key.target.clone(), "/v1/kv/a%2Fb%20c%3F%25"),
+        ("GET", ops::Topics::default().encode().target, "/v1/topics"),
+    ] {
+        assert_eq!(target, expected);
+        assert_eq!(found(&format!("{method} {target}")).err(), None, "{target}");
+    }
+    assert_eq!(
+        found(&format!("GET {}", key.target)).ok().unwrap().keys,
+        "a/b c?%"
     );
 }
 
 #[test]
-fn the_openapi_document_has_what_handlers_and_bodies_ask_for() {
+fn the_query_cannot_replace_the_parameter_of_the_path() {
+    assert_eq!(
+        found("GET /v1/kv/a?key=b").err(),
+        Some((400, "bad-parameter".to_owned()))
+    );
+}
+
+#[test]
+fn a_watch_takes_no_parameter_of_a_page() {
+    let headers = HeaderMap::from_iter([(hyper::header::ACCEPT, "text/event-stream".parse().unwrap())]);
+    let follows = |target: &str| {
+        let found = find(&Method::GET, &target.parse().unwrap(), &headers);
+        found.ok().map(|found| found.rules.follows)
+    };
+    assert_eq!(follows("/v1/topics/orders"), Some(true));
+    assert_eq!(follows("/v1/topics/orders?limit=1"), None);
+    assert_eq!(follows("/v1/topics?limit=1"), Some(false));
+}
+
+#[test]
+fn the_manual_gets_a_row_for_every_operation() {
+    let manual = reference::routes_markdown();
+    let rows = manual.lines().filter(|line| line.starts_with("| `"));
+    assert_eq!(rows.count(), routes().count());
+    assert!(manual.contains("| `POST /v1/features/{name}` |"), "{manual}");
+}
+
+#[test]
+fn the_openapi_document_has_the_fields_of_requests_and_bodies() {
     use serde_json::{Value, json};
     // A failure names an endpoint whose body has a form that `schema.rs` cannot describe.
     let document: Value = serde_json::from_slice(&openapi::document().unwrap()).unwrap();
@@ -226,7 +304,7 @@ fn every_operation_has_a_summary_of_its_own() {
         assert!(summary.split(' ').count() > name.split('_').count(), "{name}");
         assert!(seen.insert(summary), "{name}");
     }
-    assert_eq!(seen.len(), ROUTES.len());
+    assert_eq!(seen.len(), routes().count());
 }
 
 #[test]

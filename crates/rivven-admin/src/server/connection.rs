@@ -20,16 +20,21 @@ use futures_util::{
 };
 use http_body_util::BodyExt as _;
 use hyper::{
-    Request, Response, StatusCode,
+    Request, Response,
     body::{Body as HttpBody, Frame, Incoming as IncomingBody, SizeHint},
     header::{CONNECTION, HeaderValue},
     server::conn::http1,
     service::{Service, service_fn},
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
-use rivven_cluster::transport::{
-    ByteStream, FairLimit, FairPermit, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer, TlsServer,
+use rivven_cluster::{
+    identity::Principal,
+    transport::{
+        ByteStream, FairLimit, FairPermit, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer,
+        TlsServer,
+    },
 };
+use rivven_types::codes;
 use tokio::{net::TcpStream, sync::watch, time::timeout};
 
 use super::{
@@ -130,6 +135,11 @@ impl Connection {
     /// Holder of the client certificate, if the client has proven one.
     pub(crate) fn peer(&self) -> Option<&TlsPeer> {
         self.0.peer.as_ref()
+    }
+
+    /// Name and permissions of that holder.
+    pub(crate) fn principal(&self) -> Option<Arc<Principal>> {
+        self.peer()?.principal.clone()
     }
 
     /// True if every request needs a credential, except those to the health endpoints.
@@ -303,8 +313,8 @@ fn refuse(accepted: Accepted, refusal: ApiError) -> BoxFuture<'static, ()> {
 }
 
 fn tls_required() -> ApiError {
-    ApiError::bad_request(
-        "tls-required",
+    ApiError::new(
+        codes::TLS_REQUIRED,
         "this address speaks TLS only, because other machines can reach it",
         "use https:// with the cluster's ca.pem, as docs/operating/admin-api.md shows",
     )
@@ -314,7 +324,7 @@ fn tls_required() -> ApiError {
 /// Answer to the holder of a certificate that is revoked, or of a removed member.
 fn certificate_refused(cause: String) -> ApiError {
     let remedy = "use another certificate, as `rivven-node cert issue --operator NAME` makes it";
-    ApiError::new(StatusCode::FORBIDDEN, "certificate-refused", cause, remedy)
+    ApiError::new(codes::CERTIFICATE_REFUSED, cause, remedy)
         .with(CONNECTION, HeaderValue::from_static("close"))
 }
 
@@ -336,14 +346,9 @@ where
         let busy = Busy(open.clone());
         request.extensions_mut().insert(remote);
         request.extensions_mut().insert(open.clone());
-        let principal = open.peer().and_then(|peer| peer.principal.clone());
         let answering = service.call(request);
         async move {
-            let response = match principal {
-                Some(principal) => principal.scope(answering).await?,
-                None => answering.await?,
-            };
-            let response = response.map(|body| {
+            let response = answering.await?.map(|body| {
                 BusyBody {
                     body: FailIfCutOff(body),
                     _busy: busy,

@@ -1,25 +1,23 @@
-//! Runs HTTP handlers under [admission](rivven_cluster::transport::admission) control. The cost of each request comes
-//! from the table of endpoints.
+//! Runs HTTP handlers under [admission](rivven_cluster::transport::admission) control. The cost of each request is
+//! declared with its operation.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http_body_util::{BodyExt as _, Full};
-use hyper::{
-    Response, StatusCode,
-    body::Body as _,
-    header::RETRY_AFTER,
-    http::{request, response},
-};
-use rivven_cluster::{identity::Rights, transport::admission::Cost};
+use hyper::{Response, body::Body as _, header::RETRY_AFTER, http::response};
+use rivven_cluster::transport::admission::Cost;
+use rivven_types::{ErrorClass, codes};
 use tokio::time::Instant;
 
 use crate::{
-    conditions::{self, Conditions, Revisions},
+    conditions::{self, Conditions},
     error::{Answer, ApiError, Body},
-    handlers::{Api, Input, Rules, Run, caller},
-    routing,
+    handlers::{
+        Call,
+        operation::{EntityTag, Route, Run},
+    },
 };
 
 /// A request waits at most this long for its quota or for memory. This is shorter than the default timeout of
@@ -31,96 +29,65 @@ pub(super) fn deadline() -> Instant {
 }
 
 /// Answers a GET or HEAD request.
-pub(super) fn read<'a>(
-    api: &'a Arc<Api>,
-    head: &'a request::Parts,
-    rules: &Rules,
-    rights: &'a Rights,
-    run: Run,
-) -> BoxFuture<'a, Answer> {
-    let cost = rules.cost;
-    let shows_partition_map = rules.shows_partition_map;
-    let mut first = Some(run);
-    let attempt = move || {
-        let run = first.take();
-        async move {
-            let run = match run {
-                Some(run) => run,
-                None => {
-                    let uri = &head.uri;
-                    routing::find(
-                        &head.method,
-                        uri.path(),
-                        uri.query(),
-                        &head.headers,
-                        rights.clone(),
-                    )?
-                    .1
-                }
-            };
-            // Read the version of the partition map before building the response, so that the version is never newer
-            // than the response.
-            let version = shows_partition_map.then(|| api.cluster.partitions().assignments().generation());
-            let input = Input {
-                body: Bytes::new(),
-                revisions: Revisions::any(),
-            };
-            let mut response = run(Arc::clone(api), input).await?;
-            if let Some(version) = version {
-                conditions::tag(&mut response, version, true);
-            }
-            // A read ignores an invalid conditional header. At worst, the body is then sent unnecessarily.
-            let conditions = Conditions::of(&head.headers).unwrap_or_default();
-            Ok::<_, ApiError>(Rest::split(conditions.check(response)).await)
+pub(super) fn read<'a>(call: &'a Call, route: &Route, run: &'a Run) -> BoxFuture<'a, Answer> {
+    let cost = route.cost;
+    let shows_partition_map = route.etag == Some(EntityTag::PartitionMap) && !call.follows;
+    let attempt = move || async move {
+        // Read the version of the partition map before building the response, so that the version is never newer
+        // than the response.
+        let version = shows_partition_map.then(|| call.api.cluster.partitions().assignments().generation());
+        let mut response = run(call.clone(), Bytes::new()).await?;
+        if let Some(version) = version {
+            conditions::tag(&mut response, version, true);
         }
+        // A read ignores an invalid conditional header. At worst, the body is then sent unnecessarily.
+        let conditions = Conditions::of(&call.headers).unwrap_or_default();
+        Ok::<_, ApiError>(Rest::split(conditions.check(response)).await)
     };
-    api.admission
-        .serve(cost, 0, deadline(), attempt)
-        .map(move |parts| Rest::join(parts).map_err(|error| with_retry_after(api, cost, error)))
+    call.api
+        .admission
+        .serve(&call.rights, cost, 0, deadline(), attempt)
+        .map(move |parts| Rest::join(parts).map_err(|error| with_retry_after(call, cost, error)))
         .boxed()
 }
 
 /// Answers a request that may change something.
-pub(super) fn write(api: &Arc<Api>, cost: Cost, run: Run, input: Input) -> BoxFuture<'_, Answer> {
-    let len = input.body.len();
-    let mut only = Some((run, input));
+pub(super) fn write<'a>(call: &'a Call, cost: Cost, run: &'a Run, body: Bytes) -> BoxFuture<'a, Answer> {
+    let len = body.len();
+    let mut only = Some(body);
     let attempt = move || {
         let only = only.take();
         async move {
-            let (run, input) = only.ok_or_else(declared_as_read)?;
-            Ok::<_, ApiError>(Rest::split(run(Arc::clone(api), input).await?).await)
+            let body = only.ok_or_else(declared_as_read)?;
+            Ok::<_, ApiError>(Rest::split(run(call.clone(), body).await?).await)
         }
     };
-    api.admission
-        .serve(cost, len, deadline(), attempt)
-        .map(move |parts| Rest::join(parts).map_err(|error| with_retry_after(api, cost, error)))
+    call.api
+        .admission
+        .serve(&call.rights, cost, len, deadline(), attempt)
+        .map(move |parts| Rest::join(parts).map_err(|error| with_retry_after(call, cost, error)))
         .boxed()
 }
 
 /// If `error` reports an exceeded rate limit, adds a `Retry-After` header to it. The wait can be long, because one
 /// large request can use up the quota of many seconds.
-fn with_retry_after(api: &Api, cost: Cost, error: ApiError) -> ApiError {
-    if error.status != StatusCode::TOO_MANY_REQUESTS {
+fn with_retry_after(call: &Call, cost: Cost, error: ApiError) -> ApiError {
+    if error.explanation.class != ErrorClass::Throttled {
         return error;
     }
-    let wait = match api.admission.time_until_turn(cost) {
+    let wait = match call.api.admission.time_until_turn(&call.rights, cost) {
         // Two quotas can cause this error: the quota of admission control, and the separate quota that Raft keeps for
         // key-value requests. Admission control reports no wait, so ask the Raft quota. With 0 bytes, `charge_answer`
         // charges nothing, and only returns the time to wait.
-        Duration::ZERO => api.cluster.charge_answer(&caller(), 0),
+        Duration::ZERO => call.api.cluster.charge_answer(call.rights.name(), 0),
         wait => wait,
     };
     error.with(RETRY_AFTER, (wait.as_secs() + 1).into())
 }
 
 fn declared_as_read() -> ApiError {
-    let cause = "this endpoint changes something, but declares the cost of a read";
-    ApiError::new(
-        StatusCode::INTERNAL_SERVER_ERROR,
-        "internal",
-        cause,
-        "report this",
-    )
+    let cause = "this operation changes something, but declares the cost of a read";
+    ApiError::new(codes::INTERNAL, cause, "report this")
 }
 
 /// Everything in a response except its buffered body. A response is split into these two parts because only the

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Full};
 use hyper::{Method, Request, body::Bytes, header};
-use rivven_admin::{
+use rivven_admin::internal::{
     AssignmentsBody, CertificatesBody, ChangesBody, JoinTokensBody, ListingBody, MAX_BODY_BYTES, MembersBody,
     NodesBody, QuotasBody, TokensBody, TopicsBody,
 };

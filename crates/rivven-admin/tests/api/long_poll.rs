@@ -28,7 +28,7 @@ async fn polls_deliver_each_change_once() {
     admin.ok("PUT /v1/kv/a/2", "").await;
     admin.ok("DELETE /v1/kv?prefix=a/", "").await;
     let past = admin.ok(&changes(&first["revision"], 60_000), "").await;
-    let body: rivven_admin::PolledChangesBody = serde_json::from_value(past.clone()).unwrap();
+    let body: rivven_admin::internal::PolledChangesBody = serde_json::from_value(past.clone()).unwrap();
     let sizes: Vec<_> = body.revisions.iter().map(|one| one.changes.len()).collect();
     assert_eq!(sizes, [1, 1, 2]);
 

@@ -1,7 +1,9 @@
 //! Tests of topics, nodes, settings and rebalances.
 
 use hyper::{Method, StatusCode};
-use rivven_admin::{AssignmentsBody, NodesBody, PlanBody, RingBody, SettingsBody, UncleanElectionsBody};
+use rivven_admin::internal::{
+    AssignmentsBody, NodesBody, PlanBody, RingBody, SettingsBody, UncleanElectionsBody,
+};
 
 use super::{Api, revision};
 

@@ -8,7 +8,7 @@ use hyper::{
         IF_MATCH, IF_NONE_MATCH, VARY, WWW_AUTHENTICATE,
     },
 };
-use rivven_admin::{ErrorBody, MAX_WATCHES};
+use rivven_admin::internal::{ErrorBody, MAX_WATCHES};
 
 use super::{Answer, Api, frame, revision};
 

@@ -1,7 +1,7 @@
 //! Tests of backups over HTTP. `rivven-node` tests that stalled ones do not disturb the node.
 
 use hyper::{Method, Request, StatusCode, header};
-use rivven_admin::{RefoundingsBody, SNAPSHOT_CHECKSUM_HEADER, SNAPSHOT_INDEX_HEADER};
+use rivven_admin::internal::{RefoundingsBody, SNAPSHOT_CHECKSUM_HEADER, SNAPSHOT_INDEX_HEADER};
 use rivven_cluster::offline::verify_backup;
 
 use super::Api;

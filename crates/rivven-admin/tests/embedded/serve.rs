@@ -1,6 +1,6 @@
 //! Admin API and metrics in another program, as `docs/embedding.md` shows them.
 
-use rivven_admin::{AdminOptions, AdminService, AdminToken, PrefixedRecorder, report_metrics};
+use rivven_admin::{AdminOptions, AdminService, AdminToken, report_metrics};
 use rivven_cluster::{AnonymousAccess, Cluster, ClusterConfig};
 
 pub(crate) async fn start(
@@ -9,7 +9,7 @@ pub(crate) async fn start(
     recorder: impl metrics::Recorder + Sync + 'static,
     tasks: &mut tokio::task::JoinSet<()>,
 ) -> Result<(Cluster, axum::Router), Box<dyn std::error::Error>> {
-    metrics::set_global_recorder(PrefixedRecorder::new(recorder))?;
+    metrics::set_global_recorder(recorder)?;
     let cluster = Cluster::start(config).await?;
     tasks.spawn(report_metrics(cluster.downgrade()));
 

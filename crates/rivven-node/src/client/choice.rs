@@ -6,10 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
-use rivven_admin::{
-    AdminRequest, RemoteRequest,
-    internal::{FAILED_CHECK_MARK, endpoints},
-};
+use rivven_admin::internal::{AdminRequest, FAILED_CHECK_MARK, Operation as _, RemoteRequest, ops};
 use rivven_cluster::{NodeId, PeerAddr};
 use rivven_transport::{CallCtx, CallError, Transport};
 use tokio::{
@@ -163,8 +160,7 @@ async fn fittest_at(
 async fn fitness(transport: &Transport, node: NodeId, ctx: CallCtx) -> Fitness {
     let request = RemoteRequest {
         method: "GET".to_owned(),
-        target: endpoints::READYZ.target.into_owned(),
-        // Earlier releases ignore it.
+        target: ops::Readyz.encode().target,
         headers: vec![("rivven-confirm".to_owned(), Bytes::from_static(b"quorum"))],
         body: Bytes::new(),
     };

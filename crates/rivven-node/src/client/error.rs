@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 
 use hyper::StatusCode;
-use rivven_admin::ErrorBody;
+use rivven_admin::internal::ErrorBody;
+use rivven_types::{ErrorClass, Explain, Explanation, codes};
 
 /// Reason why a request has no useful answer. [`ClientError::may_have_happened`] tells whether a change may have
 /// taken effect.
@@ -58,15 +59,8 @@ pub enum ClientError {
         cause: String,
     },
     /// A request over QUIC failed.
-    #[error("{message}")]
-    Call {
-        /// Stable code in kebab case, listed in `docs/errors.md`.
-        code: String,
-        /// Cause and remedy, separated by a semicolon.
-        message: String,
-        /// Whether the change may have taken effect.
-        may_have_happened: bool,
-    },
+    #[error("{0}")]
+    Call(Explanation),
 }
 
 impl ClientError {
@@ -77,26 +71,38 @@ impl ClientError {
             Self::Unreachable { .. } | Self::Unproven { .. } => false,
             Self::NoAnswer { .. } | Self::NotUnderstood { .. } => true,
             Self::Refused { status, .. } => *status == StatusCode::GATEWAY_TIMEOUT,
-            Self::Call {
-                may_have_happened, ..
-            } => *may_have_happened,
+            Self::Call(error) => error.class == ErrorClass::Unknown,
         }
     }
 
-    /// Stable code in kebab case, listed in `docs/errors.md`.
+    /// Stable code in kebab case.
     #[must_use]
     pub fn code(&self) -> &str {
         match self {
-            Self::Unreachable { .. } => "node-unreachable",
+            Self::Unreachable { .. } => codes::NODE_UNREACHABLE.as_str(),
             Self::Unproven {
                 is_earlier_release: true,
                 ..
-            } => "token-not-sent",
-            Self::Unproven { .. } => "wrong-token",
-            Self::NoAnswer { .. } => "no-answer",
+            } => codes::TOKEN_NOT_SENT.as_str(),
+            Self::Unproven { .. } => codes::WRONG_TOKEN.as_str(),
+            Self::NoAnswer { .. } => codes::NO_ANSWER.as_str(),
             Self::Refused { body, .. } => &body.code,
-            Self::NotUnderstood { .. } => "answer-not-understood",
-            Self::Call { code, .. } => code,
+            Self::NotUnderstood { .. } => codes::ANSWER_NOT_UNDERSTOOD.as_str(),
+            Self::Call(error) => error.code(),
         }
+    }
+}
+
+impl Explain for ClientError {
+    fn explain(&self) -> Explanation {
+        let explanation = match self {
+            Self::Refused { body, .. } => body.explain(),
+            Self::Call(error) => error.clone(),
+            Self::Unreachable { .. }
+            | Self::Unproven { .. }
+            | Self::NoAnswer { .. }
+            | Self::NotUnderstood { .. } => Explanation::from_message(self.code(), &self.to_string()),
+        };
+        explanation.with_outcome(self.may_have_happened())
     }
 }

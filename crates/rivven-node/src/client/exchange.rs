@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use hyper::{HeaderMap, Method, StatusCode, header::HeaderName};
-use serde::Serialize;
 
 /// Maximum size of an answer: 512 MiB, for the assignments of a million partitions.
 pub(super) const MAX_ANSWER: usize = 512 << 20;
@@ -31,10 +30,4 @@ pub(super) struct Answer {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
-}
-
-/// Encodes a body. Bodies are structs of text and numbers, which always encode; the server would refuse an empty body
-/// with a clear error.
-pub(super) fn encode<T: Serialize>(value: &T) -> Bytes {
-    serde_json::to_vec(value).unwrap_or_default().into()
 }

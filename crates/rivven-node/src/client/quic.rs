@@ -4,9 +4,10 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use hyper::{HeaderMap, Method, StatusCode, header::HeaderName};
-use rivven_admin::{AdminRequest, AnswerPart, ContinueAnswer, RemoteAnswer, RemoteRequest};
+use rivven_admin::internal::{AdminRequest, AnswerPart, ContinueAnswer, RemoteAnswer, RemoteRequest};
 use rivven_cluster::{ClientConfig, NodeId, Outcome, PeerAddr};
-use rivven_transport::{CallCtx, CallError, Rejection, Transport};
+use rivven_transport::{CallCtx, CallError, Transport};
+use rivven_types::{Explain as _, Explanation, codes};
 use tokio::{runtime::Handle, time::Instant};
 
 use super::{
@@ -217,58 +218,54 @@ impl QuicBody {
 /// read.
 fn may_ask_another(error: &CallError, is_read: bool) -> bool {
     match error {
-        CallError::Rejected(refusal) => {
-            ["unknown-method", "shutting-down", "node-removed"].contains(&refusal.code.as_str())
-        }
+        CallError::Rejected(refusal) => matches!(
+            codes::find(refusal.code()),
+            Some(codes::UNKNOWN_METHOD | codes::SHUTTING_DOWN | codes::NODE_REMOVED)
+        ),
         error => is_read || error.outcome() == Outcome::NotDone,
     }
 }
 
 fn failed(node: NodeId, error: &CallError) -> ClientError {
-    let (code, message) = match error {
-        CallError::Rejected(Rejection { code, .. }) if code == "unknown-method" => (
-            "remote-admin-unsupported",
+    let may_have_happened = error.outcome() == Outcome::Unknown;
+    let explanation = match error {
+        CallError::Rejected(refusal) if refusal.code == codes::UNKNOWN_METHOD => Explanation::new(
+            codes::REMOTE_ADMIN_UNSUPPORTED,
             format!(
-                "node {node} does not serve administration over QUIC, because it runs an earlier release or has not \
-                 started yet; wait or upgrade it, name another node with --server, or run the command on its machine \
-                 with --admin 127.0.0.1:9640"
+                "node {node} does not serve administration over QUIC, because it has not started yet or its program \
+                 does not offer it"
             ),
+        )
+        .with_remedy(
+            "wait, name another node with --server, or run the command on its machine with --admin 127.0.0.1:9640",
         ),
-        CallError::Rejected(Rejection { code, .. }) if code == "role-not-allowed" => (
-            "role-not-allowed",
-            "the certificate is that of a client, which may use the cluster but not administer it; create one for an \
-             operator with `rivven-node cert issue --operator NAME`, and name its directory with --tls-dir"
-                .to_owned(),
+        CallError::Rejected(refusal) if refusal.code == codes::ROLE_NOT_ALLOWED => Explanation::new(
+            codes::ROLE_NOT_ALLOWED,
+            "the certificate is that of a client, which may use the cluster but not administer it",
+        )
+        .with_remedy(
+            "create one for an operator with `rivven-node cert issue --operator NAME`, and name its directory with \
+             --tls-dir",
         ),
-        CallError::Rejected(Rejection { code, message, .. }) => (&**code, message.clone()),
-        error if error.outcome() == Outcome::Unknown => {
-            let message = format!("no answer from node {node}: {error}; the request may have taken effect");
-            ("no-answer", message)
-        }
-        error => (error.code(), error.to_string()),
+        CallError::Rejected(refusal) => refusal.explain(),
+        error if may_have_happened => Explanation::new(codes::NO_ANSWER, format!("no answer from node {node}: {error}")).with_remedy("the request may have taken effect"),
+        error => error.explain(),
     };
-    ClientError::Call {
-        code: code.to_owned(),
-        message,
-        may_have_happened: error.outcome() == Outcome::Unknown,
-    }
+    ClientError::Call(explanation.with_outcome(may_have_happened))
 }
 
 /// Error of an answer that broke off. Its request has been processed.
 fn interrupted(node: NodeId, error: &CallError) -> ClientError {
-    ClientError::Call {
-        code: "no-answer".to_owned(),
-        message: format!("the answer of node {node} broke off: {error}"),
-        may_have_happened: true,
-    }
+    let cause = format!("the answer of node {node} broke off: {error}");
+    ClientError::Call(Explanation::new(codes::NO_ANSWER, cause))
 }
 
-/// Error of addresses of which none answered. A single one explains itself; several are listed.
+/// Error of addresses of which none answered, with the cause at each.
 fn unreachable(failures: &[Failure]) -> ClientError {
     let causes = failures.iter().map(|(address, error)| {
         let cause = match error {
             CallError::Unreachable { cause, .. } => cause.clone(),
-            error => error.to_string(),
+            error => error.explain().cause,
         };
         let address = address.to_string();
         if cause.contains(&address) {
@@ -278,14 +275,6 @@ fn unreachable(failures: &[Failure]) -> ClientError {
         }
     });
     let causes: Vec<String> = causes.collect();
-    let message = match causes.as_slice() {
-        // The cause has a remedy of its own.
-        [only] if only.contains("; ") => only.clone(),
-        causes => format!(
-            "{}; check that a node runs there, and name its QUIC address with --server (port 9093 unless configured)",
-            causes.join(", ").replace("; ", ", ")
-        ),
-    };
     let mut errors = failures.iter().map(|(_, error)| error);
     let refusal = errors.find(|error| {
         matches!(
@@ -293,18 +282,17 @@ fn unreachable(failures: &[Failure]) -> ClientError {
             CallError::Revoked { .. } | CallError::TooManyClients { .. }
         )
     });
-    let code = refusal.map_or("node-unreachable", CallError::code);
-    ClientError::Call {
-        code: code.to_owned(),
-        message,
-        may_have_happened: false,
-    }
+    let mut explanation = match refusal {
+    Some(refusal) => refusal.explain(),
+    None => Explanation::new(codes::NODE_UNREACHABLE, "").with_remedy("check that a node runs there, and name its QUIC address with --server (port 9093 unless configured)"),
+};
+    explanation.cause = causes.join(", ");
+    ClientError::Call(explanation)
 }
 
 pub(super) fn not_understood(cause: impl std::fmt::Display) -> ClientError {
-    ClientError::Call {
-        code: "answer-not-understood".to_owned(),
-        message: format!("the answer was not understood: {cause}; use the same release for both"),
-        may_have_happened: true,
-    }
+    let cause = format!("the answer was not understood: {cause}");
+    let error =
+        Explanation::new(codes::ANSWER_NOT_UNDERSTOOD, cause).with_remedy("use the same release for both");
+    ClientError::Call(error.with_outcome(true))
 }

@@ -4,7 +4,8 @@ use std::{fmt, time::Duration};
 
 use bytes::Bytes;
 use hyper::header::CONTENT_LENGTH;
-use rivven_admin::{SNAPSHOT_CHECKSUM_HEADER, SNAPSHOT_INDEX_HEADER, internal::endpoints};
+use rivven_admin::internal::{Operation as _, SNAPSHOT_CHECKSUM_HEADER, SNAPSHOT_INDEX_HEADER, ops};
+use rivven_types::{Explanation, codes};
 use tokio::time::timeout;
 
 use super::{AdminClient, AnswerStream, ClientError, exchange::Ask};
@@ -36,34 +37,8 @@ impl fmt::Debug for SnapshotStream {
 impl AdminClient {
     /// Starts to receive a backup, on a connection of its own. The client's time limit covers the wait for the first
     /// bytes, while the node writes its snapshot.
-    pub async fn snapshot(&self) -> Result<SnapshotStream, ClientError> {
-        self.download(&endpoints::SNAPSHOT.target).await
-    }
-
-    /// Like [`Self::snapshot`], with the state that the asked node has applied. Needs no quorum.
-    pub(crate) async fn stale_snapshot(&self) -> Result<SnapshotStream, ClientError> {
-        self.download(&endpoints::SNAPSHOT.query("consistency=stale").target)
-            .await
-    }
-
-    /// Like [`Self::snapshot`] or [`Self::stale_snapshot`], without the states of `rivven-state`.
-    pub(crate) async fn snapshot_without_states(
-        &self,
-        is_stale: bool,
-    ) -> Result<SnapshotStream, ClientError> {
-        let consistency = if is_stale { "stale" } else { "linearizable" };
-        let query = format!("consistency={consistency}&without_states=true");
-        self.download(&endpoints::SNAPSHOT.query(query).target).await
-    }
-
-    /// Like [`Self::snapshot`], without each state that cannot be saved.
-    pub(crate) async fn available_snapshot(&self) -> Result<SnapshotStream, ClientError> {
-        self.download(&endpoints::SNAPSHOT.query("available=true").target)
-            .await
-    }
-
-    async fn download(&self, target: &str) -> Result<SnapshotStream, ClientError> {
-        let (head, body) = self.open(Ask::get(target)).await?;
+    pub async fn snapshot(&self, request: ops::Snapshot) -> Result<SnapshotStream, ClientError> {
+        let (head, body) = self.open(Ask::get(&request.encode().target)).await?;
         let text = |name: &str| head.headers.get(name)?.to_str().ok();
         let number = |name: &str| text(name)?.parse().ok();
         let announced = (
@@ -101,12 +76,8 @@ impl SnapshotStream {
         };
         let received = self.received;
         let total = self.total_bytes;
-        Err(ClientError::Call {
-            code: "no-answer".to_owned(),
-            message: format!(
-                "the backup broke off after {received} of {total} bytes: {cause}; save it again"
-            ),
-            may_have_happened: false,
-        })
+        let cause = format!("the backup broke off after {received} of {total} bytes: {cause}");
+        let error = Explanation::new(codes::NO_ANSWER, cause).with_remedy("save it again");
+        Err(ClientError::Call(error.with_outcome(false)))
     }
 }

@@ -8,7 +8,10 @@ use std::{
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
-use rivven_admin::{AdminToken, TOKEN_FILE_HEADER, internal::endpoints};
+use rivven_admin::{
+    AdminToken,
+    internal::{Operation as _, TOKEN_FILE_HEADER, ops},
+};
 
 use super::{
     AdminClient, ClientError, Server,
@@ -23,26 +26,20 @@ pub(crate) fn may_name_token(address: SocketAddr) -> bool {
 }
 
 impl AdminClient {
-    /// Path of the node's admin token on its machine; `None` from a release that does not report it, and for a client
-    /// that needs no token.
+    /// Path of the node's admin token on its machine; `None` if the node does not name one, and for a client that needs
+    /// no token.
     pub async fn token_file(&self) -> Result<Option<PathBuf>, ClientError> {
         let mut anonymous = self.renew(self.timeout);
         let Server::Http(server) = &mut anonymous.server else {
             return Ok(None);
         };
         server.set_token(None);
-        let mut ask = async |method| {
-            anonymous
-                .exchange_once(method, &endpoints::SNAPSHOT.target, Bytes::new())
-                .await
-        };
         // The server refuses this request for its missing token, and names the token file in the answer. HEAD asks for
         // no data, so the audit log records no attempt to read a backup.
-        let mut refusal = ask(Method::HEAD).await?;
-        if refusal.status != StatusCode::UNAUTHORIZED {
-            // The first release serves GET only.
-            refusal = ask(Method::GET).await?;
-        }
+        let target = ops::Snapshot::default().encode().target;
+        let refusal = anonymous
+            .exchange_once(Method::HEAD, &target, Bytes::new())
+            .await?;
         if refusal.status != StatusCode::UNAUTHORIZED {
             return Err(self.refused(&refusal));
         }
@@ -97,15 +94,14 @@ fn file_named_in(refusal: &Answer) -> Option<PathBuf> {
 }
 
 /// Path in a header. Unix paths are any bytes.
-#[cfg(unix)]
 fn path_of(bytes: &[u8]) -> Option<PathBuf> {
-    let path: &std::ffi::OsStr = std::os::unix::ffi::OsStrExt::from_bytes(bytes);
-    Some(path.into())
-}
-
-#[cfg(not(unix))]
-fn path_of(bytes: &[u8]) -> Option<PathBuf> {
-    std::str::from_utf8(bytes).ok().map(PathBuf::from)
+    cfg_select! {
+        unix => {
+            let path: &std::ffi::OsStr = std::os::unix::ffi::OsStrExt::from_bytes(bytes);
+            Some(path.into())
+        }
+        _ => std::str::from_utf8(bytes).ok().map(PathBuf::from),
+    }
 }
 
 #[cfg(test)]

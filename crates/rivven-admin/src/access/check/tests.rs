@@ -70,8 +70,8 @@ fn a_refusal_names_the_role_and_how_to_get_it() {
         (Invalid::Revoked("ci".into()), "wrong-token", true),
     ] {
         let refusal = access_check.unauthorized(Permission::Manage, &invalid);
-        assert!(refusal.body.remedy.contains("token create NAME --role manager"));
-        assert_eq!(refusal.body.code, code);
+        assert!(refusal.body().remedy.contains("token create NAME --role manager"));
+        assert_eq!(refusal.body().code, code);
         let answer = refusal.into_response();
         let sent = answer.headers()[WWW_AUTHENTICATE].to_str().unwrap();
         assert_eq!(sent.contains("invalid_token"), challenge);
@@ -86,7 +86,7 @@ fn a_refusal_names_the_role_and_how_to_get_it() {
         address: None,
         access: Access::new(AccessRole::Viewer, vec![jobs]).unwrap(),
     };
-    let refusal = forbidden(Permission::Manage, &sender, "").body;
+    let refusal = forbidden(Permission::Manage, &sender, "").body();
     assert_eq!(
         (refusal.code.as_str(), refusal.message.as_str()),
         (
@@ -99,7 +99,7 @@ fn a_refusal_names_the_role_and_how_to_get_it() {
         "use a certificate that `rivven-node cert issue --operator NAME --role manager` creates"
     );
     sender.name = "token/ci".into();
-    let refusal = forbidden(Permission::ChangeKeys, &sender, "jobs/1").body;
+    let refusal = forbidden(Permission::ChangeKeys, &sender, "jobs/1").body();
     assert_eq!(refusal.code, "key-not-granted");
     assert!(
         refusal

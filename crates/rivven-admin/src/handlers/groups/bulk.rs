@@ -3,11 +3,13 @@
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rivven_cluster::TopicId;
 use rivven_group::{GroupError, GroupInfo, Groups};
+use rivven_types::codes;
 
+use super::{groups_of, keys_of};
 use crate::{
     api::DeletedGroupsBody,
     error::ApiError,
-    handlers::{Api, Params, Prepared, answer},
+    handlers::{Api, Call, Rules, operation::operation},
     query::bad_parameter,
 };
 
@@ -31,64 +33,88 @@ struct Candidate {
     is_in_use: bool,
 }
 
-pub(crate) fn delete(params: &mut Params<'_>) -> Prepared<DeletedGroupsBody> {
-    let query = &mut params.query;
-    let name = query.take("name");
-    let prefix = query.take("prefix");
-    let wants_all = query.take_flag("all")?;
-    let topic = query.take("topic");
-    let start_after = query.take("start_after");
-    let is_plan = query.take_flag("plan")?;
-    params.rules.keys = match &name {
-        Some(name) => format!("rivven/groups/{name}/"),
-        None => format!("rivven/groups/{}", prefix.as_deref().unwrap_or_default()),
+operation! {
+    /// Delete many consumer groups without members, or their offsets in one topic.
+    DeleteGroups {
+        /// Name of the only group. Give exactly one of `name`, `prefix` and `all`.
+        name: Option<String>,
+        /// Prefix of the names of the groups.
+        prefix: Option<String>,
+        /// Select all groups.
+        all: bool,
+        /// Keep the groups, and delete only their offsets in this topic.
+        topic: Option<String>,
+        /// Field `next` of the previous answer.
+        start_after: Option<String>,
+        /// Only show what would be deleted.
+        plan: bool,
+    }
+    DELETE "/v1/groups" -> DeletedGroupsBody;
+    tag: Groups, needs: ChangeKeys, cost: GROUPS_DELETE, audit: "group.delete";
+    answer: delete, rules: covers_groups
+}
+
+async fn delete(
+    DeleteGroups {
+        name,
+        prefix,
+        all: wants_all,
+        topic,
+        start_after,
+        plan: is_plan,
+    }: DeleteGroups,
+    call: Call,
+) -> Result<DeletedGroupsBody, ApiError> {
+    let groups = groups_of(&call);
+    let topic = topic.map(|name| find_topic(&call.api, name)).transpose()?;
+    let (candidates, next) = match (name, prefix, wants_all) {
+        (Some(name), None, false) => {
+            let group = groups
+                .group(&name)?
+                .info()
+                .await?
+                .ok_or_else(|| unknown_group(&name))?;
+            (Vec::from_iter(Candidate::of(&group, topic.as_ref())), None)
+        }
+        // Refuse an empty prefix, so that an unset variable in a script does not select all groups.
+        (None, Some(prefix), false) if !prefix.is_empty() => {
+            page(&groups, &prefix, start_after, topic.as_ref()).await?
+        }
+        (None, None, true) => page(&groups, "", start_after, topic.as_ref()).await?,
+        _ => {
+            return Err(bad_parameter(
+                "exactly one of `name`, `all=true` and a `prefix` that is not empty is needed",
+            ));
+        }
     };
-    answer(async move |api| {
-        let groups = Groups::from(&api.cluster);
-        let topic = topic.map(|name| find_topic(&api, name)).transpose()?;
-        let (candidates, next) = match (name, prefix, wants_all) {
-            (Some(name), None, false) => {
-                let group = groups
-                    .group(&name)?
-                    .info()
-                    .await?
-                    .ok_or_else(|| unknown_group(&name))?;
-                (Vec::from_iter(Candidate::of(&group, topic.as_ref())), None)
-            }
-            // Refuse an empty prefix, so that an unset variable in a script does not select all groups.
-            (None, Some(prefix), false) if !prefix.is_empty() => {
-                page(&groups, &prefix, start_after, topic.as_ref()).await?
-            }
-            (None, None, true) => page(&groups, "", start_after, topic.as_ref()).await?,
-            _ => {
-                return Err(bad_parameter(
-                    "exactly one of `name`, `all=true` and a `prefix` that is not empty is needed",
-                ));
-            }
-        };
-        let candidates = match is_plan {
-            true => candidates,
-            false => {
-                let writes =
-                    stream::iter(candidates).map(move |one| one.delete(groups.clone(), topic.clone()));
-                writes.buffered(MAX_WRITES).try_collect().await?
-            }
-        };
-        let (in_use, deleted): (Vec<_>, Vec<_>) = candidates.into_iter().partition(|one| one.is_in_use);
-        Ok(DeletedGroupsBody {
-            offsets: deleted.iter().map(|one| one.offsets).sum(),
-            deleted: deleted.into_iter().map(|one| one.name).collect(),
-            in_use: in_use.into_iter().map(|one| one.name).collect(),
-            next,
-            is_plan,
-        })
+    let candidates = match is_plan {
+        true => candidates,
+        false => {
+            let writes = stream::iter(candidates).map(move |one| one.delete(groups.clone(), topic.clone()));
+            writes.buffered(MAX_WRITES).try_collect().await?
+        }
+    };
+    let (in_use, deleted): (Vec<_>, Vec<_>) = candidates.into_iter().partition(|one| one.is_in_use);
+    Ok(DeletedGroupsBody {
+        offsets: deleted.iter().map(|one| one.offsets).sum(),
+        deleted: deleted.into_iter().map(|one| one.name).collect(),
+        in_use: in_use.into_iter().map(|one| one.name).collect(),
+        next,
+        is_plan,
     })
+}
+
+fn covers_groups(request: &DeleteGroups, rules: &mut Rules) {
+    rules.keys = match &request.name {
+        Some(name) => keys_of(name),
+        None => format!("rivven/groups/{}", request.prefix.as_deref().unwrap_or_default()),
+    };
 }
 
 pub(super) fn unknown_group(name: &str) -> ApiError {
     let message = format!("there is no group {name}");
-    ApiError::not_found(
-        "unknown-group",
+    ApiError::new(
+        codes::UNKNOWN_GROUP,
         message,
         "`rivven-node group list` shows which there are",
     )
@@ -103,8 +129,8 @@ fn find_topic(api: &Api, name: String) -> Result<Topic, ApiError> {
         .map(|topic| topic.id);
     match id {
         Some(id) => Ok(Topic { name, id }),
-        None => Err(ApiError::not_found(
-            "unknown-topic",
+        None => Err(ApiError::new(
+            codes::UNKNOWN_TOPIC,
             format!("there is no topic {name}"),
             "check the name with `rivven-node topic list`. The offsets in a deleted topic go by themselves within three \
              minutes",

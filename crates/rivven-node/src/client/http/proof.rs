@@ -3,10 +3,7 @@
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Method, StatusCode};
-use rivven_admin::{
-    CHALLENGE_HEADER, PROOF_HEADER,
-    internal::{Challenge, endpoints},
-};
+use rivven_admin::internal::{CHALLENGE_HEADER, Challenge, Operation as _, PROOF_HEADER, ops};
 use rivven_transport::random_bytes;
 use tokio::time::Instant;
 
@@ -46,7 +43,7 @@ impl HttpServer {
         deadline: Instant,
     ) -> Result<Option<String>, ClientError> {
         // Every node refuses this request, and leaves it out of the audit log.
-        let request = self.head(Method::HEAD, &endpoints::SNAPSHOT.target);
+        let request = self.head(Method::HEAD, &ops::Snapshot::default().encode().target);
         let request = request
             .header(CHALLENGE_HEADER, challenge)
             .body(Full::new(Bytes::new()));

@@ -11,7 +11,9 @@ use serde::de::{
 };
 use serde_json::{Map, Value, json};
 
-use crate::handlers::Raw;
+/// Stands for a body that is not JSON.
+#[derive(Debug)]
+pub enum Raw {}
 
 /// Adds the named schemas that a type needs, and returns its own. `None` if the body is not JSON.
 pub(crate) type Describe = fn(&mut Schemas) -> Result<Option<Value>, Error>;
@@ -21,11 +23,15 @@ pub(crate) type Schemas = BTreeMap<&'static str, Value>;
 
 /// Body of a request or an answer.
 pub(crate) trait Described {
+    const IS_JSON: bool = true;
+
     /// See [`Describe`].
     fn describe(schemas: &mut Schemas) -> Result<Option<Value>, Error>;
 }
 
 impl Described for Raw {
+    const IS_JSON: bool = false;
+
     fn describe(_: &mut Schemas) -> Result<Option<Value>, Error> {
         Ok(None)
     }
