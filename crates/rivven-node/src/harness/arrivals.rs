@@ -20,7 +20,7 @@ use super::{
 use crate::client::AdminClient;
 
 /// Interval between two writes.
-const PACE: Duration = Duration::from_millis(5);
+pub(crate) const PACE: Duration = Duration::from_millis(5);
 /// Time limit of one write.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of concurrent writes; at the limit, a write is skipped.
@@ -28,7 +28,7 @@ const MAX_IN_FLIGHT: usize = 256;
 /// Maximum number of writes in one run; the record of each stays in memory.
 const MAX_WRITES: u64 = 100_000;
 
-/// Open-loop client that starts a write every [`PACE`], to each node in turn, and never retries one.
+/// Open-loop client that starts a write every 5 ms, to each node in turn, and never retries one.
 ///
 /// When the leader dies, closed-loop writers all wait for an answer from it. This client shows when the cluster
 /// accepts writes again.

@@ -290,7 +290,7 @@ impl History {
 
     /// Median latency of the acknowledged attempts.
     #[must_use]
-    fn median_latency(&self) -> Option<Duration> {
+    pub(crate) fn median_latency(&self) -> Option<Duration> {
         let mut latencies: Vec<_> = self
             .acknowledged()
             .map(|write| write.finished - write.attempted)

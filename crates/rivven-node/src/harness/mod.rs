@@ -24,6 +24,7 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 pub use arrivals::Arrivals;
+pub(crate) use arrivals::PACE;
 pub use load::{History, Load, LoadOptions, Outcome, Verdict, WriteRecord};
 pub use machine::{Machine, Machines};
 pub use process::{NodeProcess, NodeSpec, token_path};

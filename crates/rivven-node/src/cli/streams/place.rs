@@ -27,7 +27,7 @@ impl Place {
             |age: Duration| unix_ms().saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
         let number_after = |sign| text.strip_prefix(sign)?.parse().ok();
         let time_ms = number_after("@")
-            .map(|number| checked_ms("@", number))
+            .map(|number| checked_ms("@", number).map_err(|error| error.to_string()))
             .transpose()?;
         let time_ms = time_ms.or_else(|| date_ms(text.strip_prefix('@').unwrap_or(text)));
         let place = match text {
