@@ -1,5 +1,6 @@
 //! The simulation of whole clusters, as a user runs it.
 
+mod backups;
 mod bursts;
 mod checks;
 mod deploys;

@@ -154,3 +154,29 @@ async fn a_plane_that_reports_only_positions_does_not_lead_without_its_storage()
     group.restart(0).await;
     group.served(1).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plane_that_reports_only_positions_does_not_lead_without_its_storage_after_a_crash() {
+    let mut group = Group::start(1, |disk| disk.reports_positions = true).await;
+    let topic = group.create(TopicSpec::new(1).replication_factor(1)).await;
+    group.served(1).await;
+    group.planes[0].disk().logs.insert((topic, 0), at(100));
+    group.nodes[0].kill().await;
+    group.restart(0).await;
+    group.served(1).await;
+    group.nodes[0].kill().await;
+    let storage = std::mem::take(&mut group.planes[0].disk().logs);
+    group.restart(0).await;
+    let is_waiting = || {
+        let map = group.nodes[0].partitions().assignments();
+        map.partition("t", 0)
+            .is_some_and(|partition| partition.leader().is_none() && partition.lacking().count() == 1)
+    };
+    group
+        .until("the partition waits for its storage", is_waiting)
+        .await;
+    group.nodes[0].kill().await;
+    group.planes[0].disk().logs = storage;
+    group.restart(0).await;
+    group.served(1).await;
+}
