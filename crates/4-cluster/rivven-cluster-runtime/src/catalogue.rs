@@ -36,7 +36,7 @@ impl ProblemKind {
         Self::ALL.iter().copied().find(|kind| kind.code() == code)
     }
 
-    /// Stable code in kebab case, listed in `docs/errors.md`.
+    /// Stable code in kebab case.
     #[must_use]
     pub const fn code(self) -> &'static str {
         self.entry().code

@@ -39,7 +39,7 @@ pub(crate) struct Credentials<'a> {
 }
 
 impl<'a> Credentials<'a> {
-    /// Ignores nodes of earlier releases, which report no authorities.
+    /// Ignores nodes that report no authorities.
     pub(crate) fn new(
         authorities: impl Iterator<Item = (NodeId, &'a [AuthorityRecord])>,
         users: &'a Users,

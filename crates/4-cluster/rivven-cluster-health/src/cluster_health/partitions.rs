@@ -23,12 +23,12 @@ pub(super) struct PartitionReport {
     pub(super) weakest: Option<ReplicaReport>,
     /// Partitions with a leader, but with fewer live replicas in sync than `min-in-sync-replicas`.
     pub(super) below_minimum: u64,
-    /// Led partition with the fewest live replicas in sync beyond its minimum. Earlier releases send none.
+    /// Led partition with the fewest live replicas in sync beyond its minimum.
     pub(super) tightest: Option<ReplicaReport>,
     pub(super) nodes: BTreeMap<NodeId, Share>,
     /// Nodes that the reporting node considers dead or left.
     pub(super) gone: BTreeSet<NodeId>,
-    /// Nodes of which no replica is in sync or eligible. Earlier releases send none.
+    /// Nodes of which no replica is in sync or eligible.
     pub(super) out_of_sync: BTreeSet<NodeId>,
 }
 
@@ -48,7 +48,7 @@ pub(super) struct ReplicaReport {
     pub(super) in_sync: u64,
     /// `min-in-sync-replicas` of the topic.
     pub(super) minimum: u64,
-    /// Whether the minimum follows the number of replicas. Earlier releases send none.
+    /// Whether the minimum follows the number of replicas. Nodes of 0.1.5 send none.
     pub(super) needs_majority: bool,
     /// Nodes that may lead the partition, alive or not.
     pub(super) candidates: Vec<NodeId>,

@@ -97,7 +97,7 @@ pub struct PartitionHealth {
 #[serde(default)]
 #[non_exhaustive]
 pub struct HealthFinding {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
+    /// Stable code in kebab case.
     pub code: String,
     /// State that the finding and its effects cause.
     pub state: HealthState,

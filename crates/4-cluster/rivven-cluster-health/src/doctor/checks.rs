@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_cluster_runtime::{HealthState, ProblemKind, shell_quoted};
-use rivven_types::{NodeId, internal::ShellCommand};
+use rivven_types::{
+    Code, NodeId, codes,
+    internal::{ShellCommand, millis},
+};
 
 use super::measure::Measurements;
 use crate::{
@@ -47,7 +50,12 @@ pub(super) fn of(answers: &Answers, users: &Users, now_s: u64) -> Vec<HealthFind
 pub(super) fn gossip(health: ClusterHealth) -> Option<HealthFinding> {
     let mut findings = health.findings.into_iter();
     let blocked = findings.find(|found| found.kind() == Some(ProblemKind::GossipBlocked))?;
-    let fault = fault("gossip", HealthState::Degraded, &blocked.nodes, blocked.title);
+    let fault = fault(
+        codes::GOSSIP,
+        HealthState::Degraded,
+        &blocked.nodes,
+        blocked.title,
+    );
     let machines = nodes(&blocked.nodes);
     Some(
         fault
@@ -63,34 +71,29 @@ fn unmeasured(answers: &Answers) -> Vec<HealthFinding> {
         .filter_map(|(node, answer)| Some((*node, answer.as_ref().err()?)));
     let findings = silent.map(|(node, cause)| {
         let title = format!("node {node} was not measured: {cause}");
-        fault("measurements", HealthState::Degraded, &[node], title)
+        fault(codes::MEASUREMENTS, HealthState::Degraded, &[node], title)
             .message("It is down, or another diagnosis is under way.")
             .command("rivven-node status")
     });
     findings.collect()
 }
 
-fn fault(code: &str, state: HealthState, nodes: &[NodeId], title: String) -> HealthFinding {
-    HealthFinding::new(code, state, nodes, title)
+fn fault(code: Code, state: HealthState, nodes: &[NodeId], title: String) -> HealthFinding {
+    HealthFinding::new(code.as_str(), state, nodes, title)
 }
 
 /// Passed check with its measured values.
-fn passed(code: &str, title: String) -> HealthFinding {
-    HealthFinding::new(code, HealthState::Healthy, &[], title)
+fn passed(code: Code, title: String) -> HealthFinding {
+    HealthFinding::new(code.as_str(), HealthState::Healthy, &[], title)
 }
 
 /// The faults of a check, or its passed result.
-fn or_passed(faults: Vec<HealthFinding>, code: &str, title: String) -> Vec<HealthFinding> {
+fn or_passed(faults: Vec<HealthFinding>, code: Code, title: String) -> Vec<HealthFinding> {
     if faults.is_empty() {
         vec![passed(code, title)]
     } else {
         faults
     }
-}
-
-/// Microseconds as milliseconds with one decimal.
-fn millis(micros: u64) -> String {
-    format!("{}.{} ms", micros / 1_000, micros % 1_000 / 100)
 }
 
 struct Measured<'a>(BTreeMap<NodeId, &'a Measurements>);
@@ -107,7 +110,7 @@ impl Measured<'_> {
     fn disks(&self) -> Vec<HealthFinding> {
         let slow = self.each(|node, measured| {
             let disk = &measured.disk;
-            let fault = |title| fault("disk-sync", HealthState::Degraded, &[node], title);
+            let fault = |title| fault(codes::DISK_SYNC, HealthState::Degraded, &[node], title);
             if let Some(failure) = disk.failure.as_ref().filter(|_| disk.hangs) {
                 let title = format!("the disk of node {node} does not answer: {failure}");
                 let message = "Repair or replace the disk. The kernel's log on that machine may tell the cause.";
@@ -141,7 +144,7 @@ impl Measured<'_> {
         let timeouts = self.each(|_, measured| measured.disk.election_timeout_ms);
         let timeout = timeouts.into_iter().min().unwrap_or_default();
         let title = format!("disk sync: {}; election timeout {timeout} ms", times.join(", "));
-        or_passed(slow.into_iter().flatten().collect(), "disk-sync", title)
+        or_passed(slow.into_iter().flatten().collect(), codes::DISK_SYNC, title)
     }
 
     /// One line for all nodes whose volumes are alike.
@@ -160,11 +163,11 @@ impl Measured<'_> {
         for ((text, lacks_inodes), ids) in alike {
             let title = format!("{}: {text}", nodes(&ids));
             checks.push(match lacks_inodes {
-                true => fault("file-system", HealthState::Degraded, &ids, title)
+                true => fault(codes::FILE_SYSTEM, HealthState::Degraded, &ids, title)
                     .message("The node can create no further files. Remove other files from the volume, or enlarge it.")
                     .command("df -i")
                     .run_on(nodes(&ids)),
-                false => passed("file-system", title),
+                false => passed(codes::FILE_SYSTEM, title),
             });
         }
         checks
@@ -179,12 +182,12 @@ impl Measured<'_> {
                     || "its size is unknown, so nothing warns before it is full".to_owned(),
                     |free| format!("{} MiB are free for backups", free >> 20),
                 );
-                return Some(passed("backup-directory", format!("{subject}: writes, locks and renames work; {room}")));
+                return Some(passed(codes::BACKUP_DIRECTORY, format!("{subject}: writes, locks and renames work; {room}")));
             };
             let title = format!("the {subject} is unusable: {failure}");
             let message = "Mount or repair the volume, and let the user of the node write there. A mounted bucket cannot \
                            append or lock: save to a disk, and copy from there with `backup.copy_program`.";
-            let fault = fault("backup-directory", HealthState::Degraded, &[node], title).message(message);
+            let fault = fault(codes::BACKUP_DIRECTORY, HealthState::Degraded, &[node], title).message(message);
             Some(fault.command(format!("ls -ld {}", shell_quoted(&dir.path))).run_on(nodes(&[node])))
         });
         checks.into_iter().flatten().collect()
@@ -195,7 +198,7 @@ impl Measured<'_> {
         let faults = self.0.iter().flat_map(|(node, measured)| {
             measured.unreached.iter().map(move |(addr, cause)| {
                 let title = format!("node {node} is in no cluster yet, and does not reach {addr}: {cause}");
-                fault("peers", HealthState::Degraded, &[*node], title)
+                fault(codes::PEERS, HealthState::Degraded, &[*node], title)
                     .message("Start the node there. If it runs, let UDP pass to this port in both directions: TCP is not enough.")
                     .command("ss -lunp")
                     .run_on(addr.clone())
@@ -225,7 +228,7 @@ impl Measured<'_> {
                 } else {
                     continue;
                 };
-                let fault = fault("round-trips", HealthState::Degraded, &[*node, *peer], title);
+                let fault = fault(codes::ROUND_TRIPS, HealthState::Degraded, &[*node, *peer], title);
                 faults.push(
                     fault
                         .message(format!(
@@ -240,7 +243,7 @@ impl Measured<'_> {
             true => "round trips: there is one node".to_owned(),
             false => format!("round trips: {}", pairs.join(", ")),
         };
-        or_passed(faults, "round-trips", title)
+        or_passed(faults, codes::ROUND_TRIPS, title)
     }
 
     fn packet_loss(&self) -> Vec<HealthFinding> {
@@ -257,13 +260,13 @@ impl Measured<'_> {
                     continue;
                 }
                 let title = format!("{lost} of {sent} packets from node {node} to node {peer} were lost");
-                let fault = fault("packet-loss", HealthState::Degraded, &[*node, *peer], title);
+                let fault = fault(codes::PACKET_LOSS, HealthState::Degraded, &[*node, *peer], title);
                 let message = "Look for an overloaded link or machine, and for small socket buffers.";
                 faults.push(fault.message(message).command(RAISE_BUFFERS));
             }
         }
         let title = format!("packet loss: {all_lost} of {all_sent} packets");
-        or_passed(faults, "packet-loss", title)
+        or_passed(faults, codes::PACKET_LOSS, title)
     }
 
     fn clocks(&self) -> Vec<HealthFinding> {
@@ -288,7 +291,7 @@ impl Measured<'_> {
                 "the clock of node {node} is {} ms {direction} others",
                 ahead.unsigned_abs()
             );
-            fault("clock-offsets", HealthState::Degraded, &[node], title)
+            fault(codes::CLOCK_OFFSETS, HealthState::Degraded, &[node], title)
                 .message(
                     "Certificates and join tokens are checked against the clock. Keep it correct with NTP.",
                 )
@@ -296,7 +299,7 @@ impl Measured<'_> {
                 .run_on(format!("node {node}"))
         });
         let title = format!("clock offsets: at most {largest} ms");
-        or_passed(faults.collect(), "clock-offsets", title)
+        or_passed(faults.collect(), codes::CLOCK_OFFSETS, title)
     }
 
     /// Small buffers are common and matter under load only, so they are worth a note.
@@ -310,11 +313,11 @@ impl Measured<'_> {
         let smallest = smallest.into_iter().min().unwrap_or_default();
         let title = format!("UDP buffers: {smallest} KiB");
         if small.is_empty() {
-            return vec![passed("udp-buffers", title)];
+            return vec![passed(codes::UDP_BUFFERS, title)];
         }
         let title = format!("{title} on {}, 4096 KiB are wanted", nodes(&small));
         vec![
-            fault("udp-buffers", HealthState::Healthy, &small, title)
+            fault(codes::UDP_BUFFERS, HealthState::Healthy, &small, title)
                 .message("Under load, packets are lost while the program is not scheduled.")
                 .command(RAISE_BUFFERS)
                 .run_on(nodes(&small)),
@@ -344,7 +347,7 @@ impl Measured<'_> {
             let left = remaining(until_s.saturating_sub(now_s));
             format!("certificates: the first expires in {left} ({holder})")
         });
-        or_passed(faults.collect(), "certificates", title.unwrap_or_default())
+        or_passed(faults.collect(), codes::CERTIFICATES, title.unwrap_or_default())
     }
 
     fn names(&self) -> Vec<HealthFinding> {
@@ -357,7 +360,7 @@ impl Measured<'_> {
                 let title = format!("{name} does not resolve on node {node}: {cause}");
                 let host = name.rsplit_once(':').map_or(name.as_str(), |(host, _)| host);
                 faults.push(
-                    fault("name-resolution", HealthState::Degraded, &[*node], title)
+                    fault(codes::NAME_RESOLUTION, HealthState::Degraded, &[*node], title)
                         .message("The node finds no peer there after a restart. Correct the name or the name server.")
                         .command(ShellCommand::new("getent hosts").operand(host).to_string())
                         .run_on(format!("node {node}")),
@@ -368,7 +371,7 @@ impl Measured<'_> {
             0 => "name resolution: only IP addresses are configured".to_owned(),
             count => format!("name resolution: {count} of {count} names"),
         };
-        or_passed(faults, "name-resolution", title)
+        or_passed(faults, codes::NAME_RESOLUTION, title)
     }
 
     fn settings(&self) -> Vec<HealthFinding> {
@@ -381,12 +384,12 @@ impl Measured<'_> {
         let faults = differences(all)
             .into_iter()
             .map(|Difference { text, fewest, .. }| {
-                fault("settings", HealthState::Degraded, &fewest, text)
+                fault(codes::SETTINGS, HealthState::Degraded, &fewest, text)
                     .message("Configure the same value on all nodes, and restart those that change.")
                     .command("rivven-node config check FILE")
                     .run_on(nodes(&fewest))
             });
-        or_passed(faults.collect(), "settings", title)
+        or_passed(faults.collect(), codes::SETTINGS, title)
     }
 }
 

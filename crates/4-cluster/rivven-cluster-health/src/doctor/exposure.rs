@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fs::File, path::PathBuf, sync::Arc, time::Durat
 use rivven_cluster_config::validate::CheckedConfig;
 use rivven_cluster_runtime::{HealthState, shell_quoted};
 use rivven_transport::{TaskGroup, identity::CA_KEY_FILE};
-use rivven_types::NodeId;
+use rivven_types::{NodeId, codes};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Semaphore, time::timeout};
 
@@ -83,7 +83,7 @@ pub(super) fn notes(measured: &[(NodeId, Exposure)]) -> Vec<HealthFinding> {
 fn authority_key(key: &str, holders: &[NodeId]) -> HealthFinding {
     let machines = nodes(holders);
     let title = format!("{machines} can read the key of the authority, {key}");
-    HealthFinding::new("authority-key", HealthState::Healthy, holders, title)
+    HealthFinding::new(codes::AUTHORITY_KEY.as_str(), HealthState::Healthy, holders, title)
         .message(
             "Anyone who takes over such a node can impersonate any node, client or operator. Unless the node must accept \
              join tokens, move the key out of its reach, remove `tls.issuer`, and renew its certificate with `cert renew` \

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use rivven_cluster_runtime::{Problem, ProblemKind, shell_quoted};
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::span};
 
 use super::{facts::Facts, limits};
 
@@ -101,7 +101,7 @@ fn clock_problem(local: NodeId, ahead_ms: &BTreeMap<NodeId, i64>) -> Option<Prob
     if off.len() * 2 <= ahead_ms.len() {
         return None;
     }
-    let by = rounded(ahead.unsigned_abs());
+    let by = span(ahead.unsigned_abs() / 1_000);
     let direction = if *ahead > 0 { "ahead of" } else { "behind" };
     let whose = if others.is_empty()
         || others
@@ -123,16 +123,6 @@ fn clock_problem(local: NodeId, ahead_ms: &BTreeMap<NodeId, i64>) -> Option<Prob
              with NTP"
         ),
     ))
-}
-
-/// Duration as readable text, in one unit.
-fn rounded(ms: u64) -> String {
-    match ms / 1_000 {
-        seconds @ 0..120 => format!("{seconds} s"),
-        seconds @ 120..7_200 => format!("{} min", seconds / 60),
-        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
-        seconds => format!("{} days", seconds / 86_400),
-    }
 }
 
 /// Sentence about one or several nodes, with the matching verb form.

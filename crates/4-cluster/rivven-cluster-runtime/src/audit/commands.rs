@@ -6,7 +6,7 @@ use rivven_raft::{
     monitoring::{CommandObserver, ObservedCommand, ObservedResult, OwnChange},
 };
 use rivven_transport::identity::Rights;
-use rivven_types::internal::encoding;
+use rivven_types::{codes, internal::encoding};
 
 use super::{AuditEntry, AuditLog, AuditOutcome, actions};
 
@@ -58,7 +58,7 @@ impl AuditLog {
             };
             let outcome = match &result {
                 Some(KvResponse::Refused(refusal)) => AuditOutcome::refused(&refusal.code),
-                Some(KvResponse::Conflict { .. }) => AuditOutcome::Failed("condition-not-met".to_owned()),
+                Some(KvResponse::Conflict { .. }) => AuditOutcome::Failed(codes::CONDITION_NOT_MET.into()),
                 _ => outcome.clone(),
             };
             match op {

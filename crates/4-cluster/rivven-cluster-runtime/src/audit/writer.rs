@@ -123,7 +123,7 @@ impl Writer {
         let count = entries.len() as u64;
         let gap = self.counters.gap.load(Ordering::Relaxed);
         if gap > 0 {
-            let outcome = AuditOutcome::Failed("audit-failed".into());
+            let outcome = AuditOutcome::Failed(crate::ProblemKind::AuditFailed.code().into());
             let lost = Recorded {
                 at_ms: unix_ms(),
                 node: self.node,

@@ -72,7 +72,7 @@ pub(super) async fn run(raft: &RaftHandle, context: &Context, kv: &Kv) {
         }
         *lock(&context.backups) = outlook;
         let unscheduled = unscheduled(context).filter(|_| started.elapsed() >= SCHEDULE_GRACE);
-        context.problems.set("backup-unscheduled", unscheduled);
+        context.problems.set("backup-unscheduled".to_owned(), unscheduled);
     }
 }
 

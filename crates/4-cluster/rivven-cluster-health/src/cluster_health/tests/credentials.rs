@@ -67,7 +67,7 @@ fn the_nodes_that_trust_other_authorities_than_most_are_named() {
         &differs("nodes 1, 2"),
         code,
     );
-    // Node 2 runs an earlier release.
+    // Node 2 reports no authorities.
     check(trust([&[&new], &[], &[&old, &new]]), &differs("node 1"), code);
     check(
         trust([&[&new], &[], &[&root("new", -1, 999, true)]]),

@@ -207,7 +207,7 @@ fn commands_name_the_paths_of_the_node() {
          '/my keys/ca.key'",
         &["issuer-key-untrusted"],
     );
-    // An earlier release sends no paths, and reports effects besides their causes.
+    // The report has no paths, and has effects besides their causes.
     check(
         |survey| {
             survey.report_problem(3, "audit-failed", "no space");
