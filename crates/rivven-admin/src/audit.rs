@@ -163,7 +163,11 @@ fn action(method: &Method, path: &str) -> Option<(&'static str, String)> {
     if !path.starts_with("/v1/") {
         return None;
     }
-    let named = routes().find_map(|route| Some((route.action?, object_of(route, method, path)?)));
+    // A name may be missing, so `/v1/kv` also fits `/v1/kv/{*key}`.
+    let exact = routes().filter(|route| route.path == path);
+    let named = exact
+        .chain(routes())
+        .find_map(|route| Some((route.action?, object_of(route, method, path)?)));
     Some(named.unwrap_or_else(|| (OTHER, format!("{method} {path}"))))
 }
 

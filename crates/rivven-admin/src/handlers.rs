@@ -43,7 +43,6 @@ pub(crate) mod workers;
 
 use std::sync::{Arc, Mutex};
 
-use futures_util::FutureExt as _;
 use hyper::HeaderMap;
 use rivven_cluster::{
     Cluster, Kv,

@@ -13,7 +13,7 @@ use rivven_cluster::transport::{FairLimit, FairPermit, FairShare};
 use rivven_types::codes;
 use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 
-use super::{Api, Call, caller};
+use super::{Api, Call};
 use crate::{
     error::{Answer, ApiError, Body, JSON, plain},
     pieces::{Pieces, Step, Writer, cut_off},

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hyper::StatusCode;
 use rivven_cluster::{
-    Cluster, NodeId,
+    NodeId,
     topics::{PartitionMap, SettingKey},
 };
 

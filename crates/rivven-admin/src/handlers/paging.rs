@@ -5,7 +5,6 @@ use std::str::FromStr;
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::paging::Paging;
 use crate::{
     error::ApiError,
     pieces::Writer,

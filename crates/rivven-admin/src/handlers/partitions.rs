@@ -15,7 +15,7 @@ use rivven_cluster::{
 use rivven_types::codes;
 use tokio::task::yield_now;
 
-use super::{Call, answer, listing::listing, operation::operation, paging::Paging};
+use super::{Call, listing::listing, operation::operation, paging::Paging};
 use crate::{
     api::{
         AwaitedNodeBody, ChangeTopicBody, ChangedBody, CreateTopicBody, CreatedTopicBody, PartitionBody,

@@ -13,6 +13,7 @@ use rivven_types::codes;
 use super::{
     Call, Rules,
     keys::{DEFAULT_LIST, MAX_LIST, WriteOptions, lifetime},
+    operation::operation,
 };
 use crate::{
     access::check::check_keys,
@@ -147,8 +148,8 @@ fn changes(operations: &[KvOp]) -> Vec<(&'static str, String)> {
 fn transaction(body: TxnBody) -> Result<KvTxn, ApiError> {
     let mut txn = KvTxn::new();
     txn.compare = each("compare", body.compare, condition)?;
-    txn.then = each("then", body.then, operation)?;
-    txn.otherwise = each("otherwise", body.otherwise, operation)?;
+    txn.then = each("then", body.then, kv_op)?;
+    txn.otherwise = each("otherwise", body.otherwise, kv_op)?;
     Ok(txn)
 }
 
@@ -195,7 +196,7 @@ fn condition(body: TxnCompareBody) -> Result<KvCompare, &'static str> {
     }
 }
 
-fn operation(body: TxnOperationBody) -> Result<KvOp, &'static str> {
+fn kv_op(body: TxnOperationBody) -> Result<KvOp, &'static str> {
     const KEY_OR_PREFIX: &str = "give exactly one of `key` and `prefix`";
     match (body.put, body.delete, body.get) {
         (Some(put), None, None) => Ok(KvOp::Put {

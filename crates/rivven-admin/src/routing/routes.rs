@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::handlers::operation::{Route, Tag};
 
-/// Exports each request in `ops`, and puts its route into `ROUTES`.
+/// Exports each request in `ops`, and puts its route into `GROUPS`.
 macro_rules! routes {
     ($($(#[$condition:meta])? $($module:ident::)+{$($name:ident),+};)*) => {
         /// Typed requests of the admin API.
