@@ -5,7 +5,7 @@
 
 use hyper::{HeaderMap, Response, header::HeaderValue};
 use rivven_cluster::Cluster;
-use rivven_types::codes;
+use rivven_types::{ErrorClass, codes};
 
 use crate::error::{ApiError, Body};
 
@@ -35,17 +35,20 @@ pub(crate) fn check(cluster: &Cluster, headers: &HeaderMap) -> Result<(), ApiErr
             return Err(ApiError::new(codes::BAD_PARAMETER, message, remedy));
         };
         let foundings = cluster.foundings();
-        let (code, own) = match foundings.first() {
-            _ if foundings.contains(&expected) => continue,
-            Some(own) => (
-                codes::OTHER_FOUNDING,
-                format!("belongs to another cluster, with founding {own}"),
-            ),
-            None => (codes::NOT_READY, "belongs to no cluster yet".to_owned()),
+        let refusal = |code, own: &str| {
+            let message = format!("the request expects founding {expected}, and this node {own}");
+            let remedy = "ask another node; to use a new cluster, forget the revisions, leases and tokens of the earlier one";
+            ApiError::new(code, message, remedy)
         };
-        let message = format!("the request expects founding {expected}, and this node {own}");
-        let remedy = "ask another node; to use a new cluster, forget the revisions, leases and tokens of the earlier one";
-        return Err(ApiError::new(code, message, remedy));
+        return Err(match foundings.first() {
+            _ if foundings.contains(&expected) => continue,
+            Some(own) => {
+                let own = format!("belongs to another cluster, with founding {own}");
+                // The node is well, so the conflict is the caller's.
+                refusal(codes::OTHER_FOUNDING, &own).of_class(ErrorClass::Conflict)
+            }
+            None => refusal(codes::NOT_READY, "belongs to no cluster yet"),
+        });
     }
     Ok(())
 }
