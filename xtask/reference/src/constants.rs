@@ -1,11 +1,8 @@
 //! Values of constants, read from the source, so that a limit need not be public to appear in the manual.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
-
 use anyhow::{Context as _, Result, bail};
+
+use crate::files::{self, File};
 
 type Operation = fn(u64, u64) -> Option<u64>;
 
@@ -26,22 +23,13 @@ const GROUPS: [(&str, u64); 4] = [
     ("Duration::from_hours(", 3_600_000),
 ];
 
-/// Rust files of the crates, each with its path.
-pub(crate) struct Sources(Vec<(PathBuf, String)>);
+/// Rust files of the product.
+pub(crate) struct Sources(Vec<File>);
 
 impl Sources {
-    pub(crate) fn read(folder: &Path) -> Result<Self> {
-        let mut files = Vec::new();
-        for entry in fs::read_dir(folder)? {
-            let path = entry?.path();
-            if path.is_dir() && !path.ends_with("tests") && !path.ends_with("examples") {
-                files.extend(Self::read(&path)?.0);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
-                let text = fs::read_to_string(&path)?;
-                files.push((path, text));
-            }
-        }
-        Ok(Self(files))
+    pub(crate) fn read() -> Result<Self> {
+        let files = files::below("crates")?.into_iter();
+        Ok(Self(files.filter(File::is_product).collect()))
     }
 
     /// Value of `expression`, whose constants are defined in the crate or the file with the name `scope`.
@@ -76,8 +64,8 @@ impl Sources {
         let in_scope = self
             .0
             .iter()
-            .filter(|(path, _)| path.ancestors().any(|part| part.ends_with(scope)));
-        let definitions = in_scope.flat_map(|(_, text)| text.split(&start).skip(1));
+            .filter(|file| file.path.ancestors().any(|part| part.ends_with(scope)));
+        let definitions = in_scope.flat_map(|file| file.text.split(&start).skip(1));
         let values = definitions.filter_map(|rest| Some(rest.split_once('=')?.1.split_once(';')?.0.trim()));
         match Vec::from_iter(values).as_slice() {
             [value] => Ok(value),
@@ -114,7 +102,14 @@ mod tests {
                 "const MAX: (Duration, Duration) =\n    (Duration::from_secs(1), Duration::from_mins(2));",
             ),
         ];
-        Sources(files.map(|(path, text)| (path.into(), text.to_owned())).into())
+        Sources(
+            files
+                .map(|(path, text)| File {
+                    path: path.into(),
+                    text: text.to_owned(),
+                })
+                .into(),
+        )
     }
 
     #[test]

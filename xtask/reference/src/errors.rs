@@ -1,6 +1,6 @@
 //! Tables of the classes and codes of errors, and of findings.
 
-use rivven_cluster_runtime::{HealthState, ProblemKind};
+use rivven_cluster_runtime::{FindingKind, HealthState, ProblemKind};
 use rivven_types::{Code, ErrorClass, codes};
 
 use crate::markdown::table;
@@ -47,14 +47,19 @@ fn rows_of(code: Code) -> impl Iterator<Item = [String; 4]> {
     })
 }
 
-pub(crate) fn findings() -> String {
+/// Findings of the cluster and of its built-in services.
+pub(crate) fn finding_kinds() -> impl Iterator<Item = FindingKind> {
     let of_the_cluster = ProblemKind::ALL.iter().map(|kind| kind.entry());
     let of_services = [
         rivven_log::findings::FINDINGS,
         rivven_group::findings::FINDINGS,
         rivven_state::findings::FINDINGS,
     ];
-    let rows = of_the_cluster.chain(of_services.concat()).map(|kind| {
+    of_the_cluster.chain(of_services.concat())
+}
+
+pub(crate) fn findings() -> String {
+    let rows = finding_kinds().map(|kind| {
         let state = match kind.state {
             HealthState::Healthy => "note".to_owned(),
             state => format!("{state:?}").to_lowercase(),

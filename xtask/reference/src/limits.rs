@@ -3,15 +3,16 @@
 //! The unit is `count`, `bytes` or `time`. The scope is the crate or the file that defines the constants of the
 //! expression, or `setting` for the default of a setting of the cluster.
 
-use std::path::Path;
-
 use anyhow::{Context as _, Result, bail};
 use rivven_settings::Key;
 
 use crate::constants::Sources;
 
+/// Limits beyond which a request is refused.
+pub(crate) const ENFORCED: &str = include_str!("limits/enforced.txt");
+
 const TABLES: [(&str, &str); 3] = [
-    ("limits", include_str!("limits/enforced.txt")),
+    ("limits", ENFORCED),
     ("limits-of-inputs", include_str!("limits/inputs.txt")),
     ("limits-without-errors", include_str!("limits/bounds.txt")),
 ];
@@ -32,8 +33,8 @@ const TIME: &[(&str, u64)] = &[
 const COUNT: &[(&str, u64)] = &[("", 1)];
 
 /// All tables, with their names.
-pub(crate) fn tables(root: &Path) -> Result<Vec<(String, String)>> {
-    let sources = Sources::read(&root.join("crates"))?;
+pub(crate) fn tables() -> Result<Vec<(String, String)>> {
+    let sources = Sources::read()?;
     let tables = TABLES.map(|(name, rows)| Ok((name.to_owned(), filled(rows, &sources)?)));
     tables.into_iter().collect()
 }
@@ -82,7 +83,7 @@ mod tests {
 
     #[test]
     fn every_figure_has_its_constant() {
-        let tables = tables(xtask_support::root()).unwrap();
+        let tables = tables().unwrap();
         assert!(tables[0].1.contains("| key | 4 KiB |"), "{}", tables[0].1);
         assert!(
             tables[0].1.contains("| partitions | 1,000,000 |"),

@@ -4,7 +4,10 @@
 
 mod commands;
 mod constants;
+#[cfg(test)]
+mod coverage;
 mod errors;
+mod files;
 mod limits;
 mod markdown;
 mod monitoring;
@@ -35,7 +38,7 @@ fn write_tables() -> Result<()> {
         .into_iter()
         .chain(errors::by_subject())
         .chain(monitoring::metrics())
-        .chain(limits::tables(xtask_support::root())?);
+        .chain(limits::tables()?);
     for (name, text) in tables {
         fs::write(folder.join(name), text)?;
     }

@@ -126,11 +126,6 @@ codes! {
          already running"
             => "run `rivven-node cert rotate-ca` again, with the directory in which the change began",
     }
-    ISSUER_KEY_UNTRUSTED = "issuer-key-untrusted", Failed {
-        "in `problems`: the key in `cluster.tls.issuer.ca_key` belongs to no authority in `ca.pem`, so \
-         the node issues no certificates"
-            => "replace the file with the present `ca.key`",
-    }
     MEMBER_NOT_REMOVED = "member-not-removed", Conflict {
         "the certificate to revoke belongs to a member, which would be cut off"
             => "[remove the member](operating/scale.md#remove-a-node) first, or give it a certificate \

@@ -4,13 +4,14 @@ codes! {
     OF_HTTP = "http";
 
     BAD_PARAMETER = "bad-parameter", Usage {
-        "the path, the query or the body is invalid; the message names the fault" => "correct it",
+        "a parameter of the request or the command is invalid; the message names the fault" => "correct it",
     }
     BAD_ENCODING = "bad-encoding", Invalid {
-        "the path, the query or the body is invalid; the message names the fault" => "correct it",
+        "the path or the query is not UTF-8 after percent-decoding"
+            => "percent-encode the UTF-8 bytes of the text",
     }
     BAD_JSON = "bad-json", Usage {
-        "the path, the query or the body is invalid; the message names the fault" => "correct it",
+        "the JSON is invalid; the message names the fault" => "correct it",
     }
     HOST_MISSING = "host-missing", Invalid {
         "the request has no `Host` header" => "send the address of the server as `Host`",

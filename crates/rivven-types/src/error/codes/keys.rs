@@ -36,12 +36,15 @@ codes! {
     }
     OPERATIONS_OUT_OF_RANGE = "operations-out-of-range", Invalid {
         "a transaction has more operations or comparisons than \
-         [`transaction-operations`](operating/limits.md#long-transactions) allows, by default 128. Or the \
-         command has no operation, more than 128 operations, or more than one transaction"
-            => "split it, or raise the setting",
+         [`transaction-operations`](operating/limits.md#long-transactions) allows, by default 128. An \
+         operator can raise that setting"
+            => "split them",
+        "the command has no operation, or more than 128 operations" => "give 1 to 128",
+        "the command has more than one transaction" => "propose each by itself",
     }
     LEASE_NOT_FOUND = "lease-not-found", NotFound {
-        "the lease has expired, was revoked, or belongs to a single key" => "grant a new one",
+        "the lease does not exist, or belongs to a single key"
+            => "it has ended or was revoked: grant a new one",
     }
     LEASE_NOT_OWNED = "lease-not-owned", Denied {
         "the lease belongs to another client, and this one may use [certain \
@@ -60,7 +63,7 @@ codes! {
     }
     KEY_QUOTA = "key-quota", Conflict {
         "this client has as many keys as its [quota](operating/quotas.md) allows; others are not affected"
-            => "delete keys, or ask an operator to raise `client-keys`",
+            => "delete some, or ask an operator to raise `client-keys`",
     }
     BYTE_QUOTA = "byte-quota", Conflict {
         "this client has as many bytes as its [quota](operating/quotas.md) allows; others are not \
@@ -71,6 +74,9 @@ codes! {
         "this client sends more requests than its [quota](operating/quotas.md) allows. The node has \
          delayed this request for that reason, and the request has timed out meanwhile"
             => "send fewer, or ask an operator to raise `client-requests-per-second`",
+        "this client has as many writes waiting on the node as it [may have](operating/limits.md)"
+            => "wait for some of them",
+        "earlier requests of this client to the node are not done yet" => "send fewer",
     }
     WATCH_QUOTA = "watch-quota", Throttled {
         "this client has as many watches on this node as its [quota](operating/quotas.md) allows"
@@ -79,12 +85,12 @@ codes! {
     TOO_MANY_KEYS = "too-many-keys", Conflict {
         "the state of the cluster is as large as [clients may make it](operating/quotas.md); deletes and \
          renewals still work"
-            => "delete keys, or raise `total-keys` or `total-bytes` if the nodes have the memory",
+            => "delete some, or ask an operator to raise `total-keys`",
     }
     STATE_FULL = "state-full", Conflict {
         "the state of the cluster is as large as [clients may make it](operating/quotas.md); deletes and \
          renewals still work"
-            => "delete keys, or raise `total-keys` or `total-bytes` if the nodes have the memory",
+            => "delete keys, or ask an operator to raise `total-bytes`",
     }
     MEMORY_FULL = "memory-full", Conflict {
         "the named voter has too little [memory](operating/quotas.md#memory) for a larger state; deletes \
@@ -93,14 +99,14 @@ codes! {
     }
     TOO_MANY_LEASES = "too-many-leases", Conflict {
         "the cluster has 100,000 leases. A client gets this error from 90,000 leases on"
-            => "share leases between keys, or revoke some",
+            => "this is a fixed limit: share leases between keys, or revoke some",
     }
     LEASE_FULL = "lease-full", Conflict {
         "the lease has 10,000 keys" => "grant another one",
     }
     TTL_OUT_OF_RANGE = "ttl-out-of-range", Invalid {
-        "the lifetime is not 1 s to 30 days for a lease, or 5 s to 7 days for a session"
-            => "choose a value in this range",
+        "the lifetime is not in its range: 1 s to 30 days for a lease, 5 s to 7 days for a session"
+            => "choose one that is",
     }
     TOO_MANY_WATCHES = "too-many-watches", Unavailable {
         "this node already serves [as many watches over HTTP as it \
@@ -115,7 +121,7 @@ codes! {
             => "close some, or wait until some end",
     }
     SESSION_NUMBER_REUSED = "session-number-reused", Conflict {
-        "the sequence number was used for another command of this session" => "use each number once",
+        "two commands of this session have the same sequence number" => "give each its own",
     }
     SESSION_LOST = "session-lost", Unknown {
         "the session has expired, or it has already used a sequence number that is 256 or more above that \
@@ -134,10 +140,11 @@ codes! {
         "a member did not answer which feature levels it supports" => "start it, or remove it",
     }
     INVALID_FEATURE = "invalid-feature", Invalid {
-        "the feature's name is empty or too long, or its level is 0" => "choose another name or level",
+        "the feature's name is empty or too long" => "choose another name",
+        "the level is 0" => "finalise 1 or more",
     }
     TOO_MANY_FEATURES = "too-many-features", Invalid {
-        "64 features are already finalised" => "use the name of one of these features",
+        "64 features are already finalised" => "use one of them",
     }
     COMPACTED = "compacted", Gone {
         "the history of keys no longer has the requested revision. A watch gets this error if its reader \

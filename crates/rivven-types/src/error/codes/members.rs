@@ -48,7 +48,8 @@ codes! {
         "the group has 128 members" => "remove one first",
     }
     MEMBER_TEXT_TOO_LONG = "member-text-too-long", Conflict {
-        "a zone or a reason exceeds 256 bytes, or a reason is empty" => "shorten it, or give a reason",
+        "a zone or a reason exceeds 256 bytes" => "shorten it",
+        "a reason is empty" => "give a reason",
     }
     INSTANCE_DIFFERS = "instance-differs", Conflict {
         "a member has started with a new data directory, and so has lost its vote and its log. Counting \
@@ -57,7 +58,7 @@ codes! {
     }
     INSTANCE_FENCED = "instance-fenced", Conflict {
         "the data directory was replaced, or belongs to a removed member"
-            => "[reset the node](operating/data-directory.md#reset-a-node)",
+            => "start the node after `rivven-node reset --data-dir DIR`, which keeps its records",
     }
     RELEASE_TOO_OLD = "release-too-old", Conflict {
         "the cluster has finalised a feature level that the joining node does not support"
