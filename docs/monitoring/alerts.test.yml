@@ -153,11 +153,10 @@ tests:
         exp_samples:
           - { labels: '{alertname="RivvenClusterVanished"}', value: 1 }
 
-  - name: neither an upgrade, a new address nor a restore under a new id is a fault
+  - name: neither a new address nor a restore under a new id is a fault
     interval: 1m
     input_series:
-      - { series: 'rivven_raft_no_quorum{job="pods", instance="a1"}', values: 0x10 stale }
-      - { series: 'rivven_cluster_info{job="pods", instance="a1", cluster_id="sick"}', values: _x5 1x5 stale }
+      - { series: 'rivven_cluster_info{job="pods", instance="a1", cluster_id="sick"}', values: 1x10 stale }
       - { series: 'rivven_cluster_info{job="pods", instance="a2", cluster_id="sick"}', values: _x11 1x60 }
       - { series: 'rivven_cluster_info{job="pods", instance="b1", cluster_id="lost"}', values: 1x19 stale }
       - { series: 'rivven_cluster_info{job="pods", instance="b1", cluster_id="restored"}', values: _x21 1x60 }

@@ -7,13 +7,12 @@
 groups:
   - name: rivven-cluster
     rules:
-      # 1 for each target that is a node, with the id of its cluster. Releases before 0.1.5 report no id, and are told
-      # apart by job and namespace. A node that stops answering keeps its series while it is a target. The last line
-      # finds nodes that have never answered, by the labels of the shipped configurations.
+      # 1 for each target that is a node, with the id of its cluster. A node that stops answering keeps its series
+      # while it is a target. The last line finds nodes that have never answered, by the labels of the shipped
+      # configurations.
       - record: rivven:node
         expr: >-
           group by (job, namespace, instance, cluster_id) (rivven_cluster_info)
-          or on (job, instance) group by (job, namespace, instance) (rivven_raft_no_quorum)
           or on (job, instance) (topk by (job, instance) (1, last_over_time(rivven:node[1d])) and on (job, instance) up == 0)
           or on (job, instance) group by (job, namespace, instance) (up{job="rivven"} or up{app_kubernetes_io_name="rivven"})
 

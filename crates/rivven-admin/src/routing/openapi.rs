@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::LazyLock};
 
 use bytes::Bytes;
+use hyper::StatusCode;
 use rivven_types::{Explanation, codes};
 use serde::de::{Error as _, value::Error};
 use serde_json::{Map, Value, json};
