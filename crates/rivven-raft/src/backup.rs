@@ -53,6 +53,11 @@ pub enum BackupError {
 
 explain! {
     impl BackupError -> &'static str {
+        Self::Read(error @ ReadError::NoLeader { .. }) => from(error)
+            remedy(
+                "if the quorum does not return, save what this node has with `rivven-node snapshot save \
+                 --stale`, `GET /v1/snapshot?consistency=stale` or the backup option `stale`",
+            ),
         Self::Read(error) => from(error),
         Self::NoRoom { cause } => SNAPSHOT_NOT_WRITTEN("this node has no disk space for a snapshot: {cause}")
             remedy("free some, back up from another node, or use `--stale`"),

@@ -28,10 +28,6 @@ const ASK_INTERVAL: Duration = Duration::from_millis(200);
 /// an election takes.
 const QUORUM_TIME: Duration = Duration::from_secs(10);
 
-/// Advice that is added to the error when a backup fails for lack of a quorum.
-const USE_STALE: &str = "if the quorum does not return, save what this node has with `rivven-node snapshot save \
-    --stale`, `GET /v1/snapshot?consistency=stale` or the backup option `stale`";
-
 impl Inner {
     pub(super) fn current_backup(&self, within: Duration) -> BoxFuture<'_, Result<Backup, BackupError>> {
         async move {
@@ -71,10 +67,6 @@ impl Inner {
             Ok(read) => Ok(read.applied_index),
             Err(ReadError::Behind { needed, .. }) => {
                 self.await_applied(needed, deadline).await.map(|()| Some(needed))
-            }
-            Err(ReadError::NoLeader { waited, cause }) => {
-                let cause = format!("{cause}; {USE_STALE}");
-                Err(ReadError::NoLeader { waited, cause })
             }
             Err(error) => Err(error),
         }

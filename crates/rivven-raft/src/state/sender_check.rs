@@ -127,12 +127,12 @@ impl SenderCheck {
             return Err(Rejection::new(codes::MEMBER_REMOVED, message));
         }
         if blocked.fenced.contains(&peer.instance) {
-            let message = format!(
-                "the data directory {} of node {} was replaced and must not come back; start the node \
-                 after `rivven-node reset --data-dir DIR`, which keeps its records",
+            let cause = format!(
+                "the data directory {} of node {} was replaced and must not come back",
                 peer.instance, peer.node
             );
-            return Err(Rejection::new(codes::INSTANCE_FENCED, message));
+            let remedy = "start the node after `rivven-node reset --data-dir DIR`, which keeps its records";
+            return Err(Rejection::new(codes::INSTANCE_FENCED, cause).with_remedy(remedy));
         }
         Ok(())
     }
