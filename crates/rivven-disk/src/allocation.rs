@@ -41,40 +41,43 @@ fn search(most: u64, allocate: impl Fn(u64) -> io::Result<u64>) -> io::Result<u6
     }
 }
 
-/// Allocates `bytes` once, and frees them again. Returns how many it has got.
-#[cfg(target_os = "linux")]
-pub(crate) fn try_allocate(dir: &Path, bytes: u64) -> io::Result<u64> {
-    use std::os::unix::fs::MetadataExt as _;
+cfg_select! {
+    target_os = "linux" => {
+        /// Allocates `bytes` once, and frees them again. Returns how many it has got.
+        pub(crate) fn try_allocate(dir: &Path, bytes: u64) -> io::Result<u64> {
+            use std::os::unix::fs::MetadataExt as _;
 
-    use rustix::{
-        fs::{FallocateFlags, fallocate},
-        process::{Resource, getrlimit},
-    };
+            use rustix::{
+                fs::{FallocateFlags, fallocate},
+                process::{Resource, getrlimit},
+            };
 
-    // A file above this limit would end the process with a signal.
-    let max_file_bytes = getrlimit(Resource::Fsize).current.unwrap_or(u64::MAX);
-    if crate::is_simulated(dir) || bytes > max_file_bytes || is_in_memory(dir) {
-        return Err(io::ErrorKind::Unsupported.into());
+            // A file above this limit would end the process with a signal.
+            let max_file_bytes = getrlimit(Resource::Fsize).current.unwrap_or(u64::MAX);
+            if crate::is_simulated(dir) || bytes > max_file_bytes || is_in_memory(dir) {
+                return Err(io::ErrorKind::Unsupported.into());
+            }
+            let file = match unnamed_file(dir) {
+                Err(error) if is_full(&error) => return Ok(0),
+                file => file?,
+            };
+            let result = fallocate(&file, FallocateFlags::empty(), 0, bytes.max(1)).map_err(io::Error::from);
+            let allocated = file.metadata()?.blocks().saturating_mul(512);
+            // Closing the file frees its space too, but some file systems do that in the background.
+            drop(file.set_len(0));
+            match result {
+                Ok(()) if allocated < bytes / 2 => Err(io::ErrorKind::Unsupported.into()),
+                Ok(()) => Ok(bytes),
+                Err(error) if is_full(&error) => Ok(allocated.min(bytes.saturating_sub(1))),
+                Err(error) => Err(error),
+            }
+        }
     }
-    let file = match unnamed_file(dir) {
-        Err(error) if is_full(&error) => return Ok(0),
-        file => file?,
-    };
-    let result = fallocate(&file, FallocateFlags::empty(), 0, bytes.max(1)).map_err(io::Error::from);
-    let allocated = file.metadata()?.blocks().saturating_mul(512);
-    // Closing the file frees its space too, but some file systems do that in the background.
-    drop(file.set_len(0));
-    match result {
-        Ok(()) if allocated < bytes / 2 => Err(io::ErrorKind::Unsupported.into()),
-        Ok(()) => Ok(bytes),
-        Err(error) if is_full(&error) => Ok(allocated.min(bytes.saturating_sub(1))),
-        Err(error) => Err(error),
+    _ => {
+        pub(crate) fn try_allocate(_: &Path, _: u64) -> io::Result<u64> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
     }
-}
-
-#[cfg(not(target_os = "linux"))]
-pub(crate) fn try_allocate(_: &Path, _: u64) -> io::Result<u64> {
-    Err(io::ErrorKind::Unsupported.into())
 }
 
 #[cfg(target_os = "linux")]

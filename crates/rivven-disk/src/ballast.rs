@@ -59,11 +59,10 @@ impl Ballast {
         if is_simulated(&self.dir) {
             return File::open(&self.path()).and_then(|file| file.size()).unwrap_or(0);
         }
-        #[cfg(unix)]
-        let allocated =
-            |file: &fs::Metadata| std::os::unix::fs::MetadataExt::blocks(file).saturating_mul(512);
-        #[cfg(not(unix))]
-        let allocated = fs::Metadata::len;
+        let allocated = cfg_select! {
+            unix => |file: &fs::Metadata| std::os::unix::fs::MetadataExt::blocks(file).saturating_mul(512),
+            _ => fs::Metadata::len,
+        };
         fs::metadata(self.path()).map_or(0, |file| file.len().min(allocated(&file)))
     }
 
@@ -113,36 +112,39 @@ impl Ballast {
     }
 }
 
-#[cfg(any(target_os = "linux", target_os = "macos"))]
-fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
-    // A file system that shares blocks, such as btrfs, frees an allocation only as a whole. So a file that was allocated at
-    // once would free nothing when it shrinks.
-    const PIECE_BYTES: u32 = 256 << 10;
+cfg_select! {
+    any(target_os = "linux", target_os = "macos") => {
+        fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
+            // A file system that shares blocks, such as btrfs, frees an allocation only as a whole. So a file that was allocated at
+            // once would free nothing when it shrinks.
+            const PIECE_BYTES: u32 = 256 << 10;
 
-    let file = File::update(path, 0o600)?;
-    let file = file.real().ok_or(io::ErrorKind::Unsupported)?;
-    // macOS allocates from the end of a file, whatever the offset is.
-    let piece = if cfg!(target_os = "linux") {
-        PIECE_BYTES.into()
-    } else {
-        bytes
-    };
-    let mut offset = 0;
-    while offset < bytes {
-        let length = piece.min(bytes - offset);
-        rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), offset, length)?;
-        offset += length;
+            let file = File::update(path, 0o600)?;
+            let file = file.real().ok_or(io::ErrorKind::Unsupported)?;
+            // macOS allocates from the end of a file, whatever the offset is.
+            let piece = if cfg!(target_os = "linux") {
+                PIECE_BYTES.into()
+            } else {
+                bytes
+            };
+            let mut offset = 0;
+            while offset < bytes {
+                let length = piece.min(bytes - offset);
+                rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), offset, length)?;
+                offset += length;
+            }
+            Ok(())
+        }
     }
-    Ok(())
-}
-
-/// A file on Windows is sparse only on request, so setting its length allocates the space.
-#[cfg(windows)]
-fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
-    File::update(path, 0o600)?.set_len(bytes)
-}
-
-#[cfg(not(any(target_os = "linux", target_os = "macos", windows)))]
-fn allocate(_: &Path, _: u64) -> io::Result<()> {
-    Err(io::ErrorKind::Unsupported.into())
+    windows => {
+        /// A file on Windows is sparse only on request, so setting its length allocates the space.
+        fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
+            File::update(path, 0o600)?.set_len(bytes)
+        }
+    }
+    _ => {
+        fn allocate(_: &Path, _: u64) -> io::Result<()> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+    }
 }

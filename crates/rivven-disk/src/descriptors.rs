@@ -21,10 +21,10 @@ pub fn is_out_of_descriptors(error: &io::Error) -> bool {
 /// Number of files that this process may have open at present; [`usize::MAX`] if there is no limit, as on Windows.
 #[must_use]
 pub fn max_open_files() -> usize {
-    #[cfg(unix)]
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    #[cfg(not(unix))]
-    let limit = None::<u64>;
+    let limit = cfg_select! {
+        unix => rustix::process::getrlimit(rustix::process::Resource::Nofile).current,
+        _ => None::<u64>,
+    };
     limit
         .and_then(|files| files.try_into().ok())
         .unwrap_or(usize::MAX)

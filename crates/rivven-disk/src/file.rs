@@ -79,10 +79,10 @@ impl File {
             Access::Update => options.read(true).write(true).create(true).truncate(false),
             Access::New => options.read(true).write(true).create_new(true),
         };
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
-        #[cfg(not(unix))]
-        let _ = mode;
+        cfg_select! {
+            unix => { std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode); }
+            _ => { let _ = mode; }
+        }
         #[expect(
             clippy::disallowed_methods,
             reason = "only a real disk gets here, on a thread that may block"
@@ -94,17 +94,6 @@ impl File {
             }
         }
         options.open(path).map(Self::from)
-    }
-
-    /// Converts to a standard library file.
-    ///
-    /// # Errors
-    /// Returns `self` if the file is on a simulated disk.
-    pub fn into_real(self) -> Result<fs::File, Self> {
-        match self.0 {
-            Kind::Real(file) => Ok(file),
-            simulated @ Kind::Simulated(_) => Err(Self(simulated)),
-        }
     }
 
     /// Standard library file; `None` on a simulated disk.

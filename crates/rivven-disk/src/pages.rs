@@ -59,7 +59,7 @@ impl Pages {
 
     /// Returns whether anything was written since the last sync.
     #[must_use]
-    pub fn is_dirty(&self) -> bool {
+    pub(crate) fn is_dirty(&self) -> bool {
         !self.dirty.is_empty()
     }
 
@@ -98,7 +98,7 @@ impl Pages {
     }
 
     /// Drops random clean sectors from the cache, as under memory pressure; their content is read from the disk again.
-    pub fn shrink_cache(&mut self, coin: &mut dyn FnMut() -> bool) {
+    pub(crate) fn shrink_cache(&mut self, coin: &mut dyn FnMut() -> bool) {
         for sector in 0..self.cached.len().div_ceil(SECTOR) {
             if !self.dirty.contains(&sector) && coin() {
                 copy_sector(&self.on_disk, &mut self.cached, sector);

@@ -354,14 +354,6 @@ impl Swim {
         self.members.digest()
     }
 
-    /// Local health of this node: 0 is healthy, 8 the worst (Lifeguard, section IV-A).
-    ///
-    /// Probe intervals and timeouts are multiplied by this value plus one.
-    #[must_use]
-    pub const fn local_health(&self) -> u32 {
-        self.health
-    }
-
     fn view_of(&self, member: &Member) -> MemberView {
         let suspicion = self.suspicions.get(&member.node);
         member.view(suspicion.is_some_and(|s| s.is_confirmed(self.live_count())))

@@ -56,14 +56,14 @@ pub use error::{BadNodes, IdentityError, clock_says};
 pub use files::{CA_FILE, CA_KEY_FILE, CERT_FILE, GOSSIP_KEY_FILE, KEY_FILE, read_key};
 pub use issued::IssuedIdentity;
 pub use layout::{
-    AccessChange, Issued, issue_client, issue_node, issue_node_with, issue_to, issue_with_access,
-    node_dir_name, subject_dir_name, write_cluster, write_cluster_with,
+    AccessChange, Issued, issue_client, issue_node, issue_to, issue_with_access, node_dir_name,
+    subject_dir_name, write_cluster, write_cluster_with,
 };
 pub use name::{CertificateName, NodeName, SanTemplate, SanTemplateError, dns_name};
 pub use own::create_own;
 pub use permit::FoundingPermit;
 pub use request::{MAX_REQUEST, request_key};
-pub use rotation::{NEW_CA_KEY_FILE, OLD_CA_FILE, OLD_CA_KEY_FILE, Rotation, RotationStage};
+pub use rotation::{OLD_CA_FILE, OLD_CA_KEY_FILE, Rotation, RotationStage};
 pub use signature::{Authorities, MemberSignature, SignatureError, SignerAuthority};
 pub use trust_update::TrustUpdate;
 pub use validity::Validity;
@@ -72,9 +72,8 @@ pub use watch::{IdentityWatch, RELOAD_INTERVAL};
 
 pub use rivven_transport_rpc::identity::{
     Access, AccessError, AccessRole, CLOCK_TOLERANCE_S, CertificateRecord, DELETED_RECORDS, Holder, KeyGrant,
-    KeyGrantError, KeyGrants, KeyHash, Label, MAX_KEY_GRANTS, MAX_LABEL, ParseAccessRoleError,
-    ParseNameError, PresentedCertificate, Principal, Revocations, RevokedBy, Rights, Role, Roles, Subject,
-    date_text,
+    KeyGrantError, KeyGrants, KeyHash, Label, ParseAccessRoleError, ParseNameError, PresentedCertificate,
+    Principal, Revocations, RevokedBy, Rights, Role, Roles, Subject, date_text,
 };
 
 /// Verified certificate and key of a node, with the authorities it trusts. Cheap to clone.
@@ -114,33 +113,17 @@ impl NodeIdentity {
     /// [`IdentityError`] names the file and the remedy: missing, unreadable, a key that others can read,
     /// malformed, expired, not yet valid, signed by another authority, key of another certificate.
     pub fn load(tls_dir: &Path) -> Result<Self, IdentityError> {
-        Self::load_with(tls_dir, &SanTemplate::default())
+        Self::load_as(tls_dir, &SanTemplate::default(), &Provider::default())
     }
 
-    /// [`Self::load`] with the cryptography of `provider`, which decides which signature algorithms are
-    /// accepted.
+    /// [`Self::load`] for a cluster whose certificate names follow `template`, with the cryptography of `provider`.
     ///
-    /// The default provider accepts authorities with Ed25519, P-256 and RSA keys; `docs/cryptography.md` has the
-    /// full list. A transport uses the provider of its identity unless told otherwise.
-    ///
-    /// # Errors
-    /// As [`Self::load`].
-    pub fn load_by(tls_dir: &Path, provider: &Provider) -> Result<Self, IdentityError> {
-        Self::read(tls_dir, VerifyOptions::of(&SanTemplate::default(), provider))
-    }
-
-    /// [`Self::load`] for a cluster whose certificate names follow `template`.
+    /// The provider decides which signature algorithms are accepted. The default one accepts authorities with Ed25519,
+    /// P-256 and RSA keys; `docs/cryptography.md` has the full list. A transport uses the provider of its identity unless
+    /// told otherwise.
     ///
     /// # Errors
     /// As [`Self::load`]; `Unsupported` if the certificate follows another template.
-    pub fn load_with(tls_dir: &Path, template: &SanTemplate) -> Result<Self, IdentityError> {
-        Self::read(tls_dir, VerifyOptions::of(template, &Provider::default()))
-    }
-
-    /// [`Self::load_with`] with the cryptography of `provider`, see [`Self::load_by`].
-    ///
-    /// # Errors
-    /// As [`Self::load_with`].
     pub fn load_as(
         tls_dir: &Path,
         template: &SanTemplate,
@@ -149,12 +132,12 @@ impl NodeIdentity {
         Self::read(tls_dir, VerifyOptions::of(template, provider))
     }
 
-    /// [`Self::load_with`] with the cryptography of `provider`, also for an expired certificate.
+    /// [`Self::load_as`], also for an expired certificate.
     ///
     /// A node with an expired certificate can call only the renewal method, see [`crate::issuer`].
     ///
     /// # Errors
-    /// As [`Self::load_with`], without `Expired`.
+    /// As [`Self::load_as`], without `Expired`.
     pub fn load_for_renewal(
         tls_dir: &Path,
         template: &SanTemplate,
@@ -195,7 +178,7 @@ impl NodeIdentity {
     /// [`Self::from_pem`] for a cluster whose certificate names follow `template`.
     ///
     /// # Errors
-    /// As [`Self::from_pem`]; `Malformed` if the certificate follows another template.
+    /// As [`Self::from_pem`]; `Unsupported` if the certificate follows another template.
     pub fn from_pem_with(
         ca: &str,
         certificate: &str,
@@ -293,7 +276,7 @@ impl NodeIdentity {
 
     /// Certificates of the trusted authorities as PEM, the content of `ca.pem`.
     #[must_use]
-    pub fn authorities_pem(&self) -> &str {
+    pub(crate) fn authorities_pem(&self) -> &str {
         &self.0.anchors_pem
     }
 

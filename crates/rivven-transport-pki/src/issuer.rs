@@ -29,11 +29,11 @@ use crate::{
 };
 use due::{RECHECK, attempt_at, now};
 
-pub use due::{remind_at, renew_at};
+pub use due::remind_at;
 pub use issuance::Issuance;
 
 /// Validity period of a renewed certificate: 30 days.
-pub const ONLINE_LIFE: Duration = Duration::from_hours(30 * 24);
+const ONLINE_LIFE: Duration = Duration::from_hours(30 * 24);
 
 /// Time after expiry in which a certificate can still be renewed: one year. A cluster may be stopped for
 /// months.
@@ -106,7 +106,7 @@ impl fmt::Debug for Issuer {
 }
 
 impl Issuer {
-    /// Creates an issuer that signs with `authority` for [`ONLINE_LIFE`].
+    /// Creates an issuer that signs with `authority` for 30 days.
     #[must_use]
     pub const fn new(authority: CertificateAuthority) -> Self {
         Self {

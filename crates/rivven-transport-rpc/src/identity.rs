@@ -9,7 +9,7 @@ mod subject;
 
 pub use access::{Access, AccessError, AccessRole, DELETED_RECORDS, ParseAccessRoleError};
 
-pub use key_grants::{KeyGrant, KeyGrantError, KeyGrants, MAX_KEY_GRANTS};
+pub use key_grants::{KeyGrant, KeyGrantError, KeyGrants};
 
 pub use principal::Principal;
 
@@ -20,4 +20,4 @@ pub use revocation::{
 
 pub use rights::Rights;
 
-pub use subject::{Label, MAX_LABEL, ParseNameError, Role, Roles, Subject};
+pub use subject::{Label, ParseNameError, Role, Roles, Subject};

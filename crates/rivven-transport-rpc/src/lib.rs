@@ -44,6 +44,6 @@ pub use task::{
     lifecycle::{Lifecycle, Work},
     supervisor::{Supervisor, TaskFailure},
 };
-pub use udp::{bind_udp, connect_udp, connect_udp_from, plain_addr};
+pub use udp::{bind_udp, connect_udp, plain_addr};
 
 pub use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr};

@@ -17,7 +17,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use metrics::{Counter, Histogram, counter, histogram};
-use rivven_types::{NodeId, internal::lock};
+use rivven_types::{NodeId, codes, internal::lock};
 use tokio::time::Instant;
 
 use crate::{CallError, Class};
@@ -232,17 +232,17 @@ impl Drop for CallInProgress {
 const fn outcome(error: &CallError) -> &'static str {
     match error {
         CallError::Unreachable { .. } | CallError::Superseded { .. } | CallError::TooManyClients { .. } => {
-            "unreachable"
+            codes::UNREACHABLE.as_str()
         }
-        CallError::NotSent { .. } => "not-sent",
-        CallError::MaybeExecuted { .. } => "maybe-executed",
-        CallError::Deadline => "deadline",
-        CallError::Overloaded { .. } => "overloaded",
+        CallError::NotSent { .. } => codes::NOT_SENT.as_str(),
+        CallError::MaybeExecuted { .. } => codes::MAYBE_EXECUTED.as_str(),
+        CallError::Deadline => codes::DEADLINE.as_str(),
+        CallError::Overloaded { .. } => codes::OVERLOADED.as_str(),
         CallError::Rejected(_) => "rejected",
-        CallError::DuplicateNode { .. } => "duplicate-node-id",
-        CallError::Removed { .. } => "member-removed",
-        CallError::Revoked { .. } => "certificate-revoked",
-        CallError::Incompatible { .. } => "incompatible",
+        CallError::DuplicateNode { .. } => codes::DUPLICATE_NODE_ID.as_str(),
+        CallError::Removed { .. } => codes::MEMBER_REMOVED.as_str(),
+        CallError::Revoked { .. } => codes::CERTIFICATE_REVOKED.as_str(),
+        CallError::Incompatible { .. } => codes::INCOMPATIBLE.as_str(),
     }
 }
 

@@ -114,6 +114,7 @@ pub trait Transfer: Send + Sync + 'static {
 
 /// Constants of a [`Transfer`] as a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct TransferSpec {
     /// [`Transfer::ID`].
     pub id: u16,

@@ -45,16 +45,7 @@ fn bind_with<S>(addr: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<S>) ->
 /// Connects a UDP socket with a port chosen by the system to `remote`. Only a connected socket reports that
 /// the host of `remote` refuses a datagram (RFC 1122, section 4.1.3.3).
 ///
-/// # Errors
-/// Operating system error, for instance that there is no route.
-///
-/// # Panics
-/// Outside a tokio runtime with I/O.
-pub async fn connect_udp(remote: SocketAddr) -> io::Result<tokio::net::UdpSocket> {
-    connect_udp_from((Ipv4Addr::UNSPECIFIED, 0).into(), remote).await
-}
-
-/// Like [`connect_udp`], from the IP address of `local`, so that routes and firewalls treat the packets like those of
+/// It sends from the IP address of `local`, so that routes and firewalls treat the packets like those of
 /// the socket that is bound there. The system chooses the address if that of `local` is unspecified or of another
 /// family.
 ///
@@ -63,7 +54,7 @@ pub async fn connect_udp(remote: SocketAddr) -> io::Result<tokio::net::UdpSocket
 ///
 /// # Panics
 /// Outside a tokio runtime with I/O.
-pub async fn connect_udp_from(local: SocketAddr, remote: SocketAddr) -> io::Result<tokio::net::UdpSocket> {
+pub async fn connect_udp(local: SocketAddr, remote: SocketAddr) -> io::Result<tokio::net::UdpSocket> {
     let mut from = plain_addr(local);
     match (from, remote) {
         (SocketAddr::V6(_), SocketAddr::V4(_)) => from.set_ip(Ipv4Addr::UNSPECIFIED.into()),
@@ -137,7 +128,7 @@ mod tests {
             ("0.0.0.0:9093", "127.0.0.1"),
             ("[::]:9093", "127.0.0.1"),
         ] {
-            let socket = connect_udp_from(local.parse().unwrap(), remote).await.unwrap();
+            let socket = connect_udp(local.parse().unwrap(), remote).await.unwrap();
             assert_eq!(socket.local_addr().unwrap().ip().to_string(), expected, "{local}");
         }
     }

@@ -37,7 +37,7 @@ pub use rivven_transport_rpc::{
     PeerIdentity, PeerStatus, PeerVerdict, Refused, Rejection, Router, Source, Supervisor,
     TLS_HANDSHAKE_TIMEOUT, TaskFailure, TaskGroup, TlsAccepted, TlsClientState, TlsPeer, TlsServer,
     TraceContext, Transfer, TransferCtx, TransferError, TransferPipe, TransferSpec, Transport, Work,
-    admission, bind_udp, connect_udp, connect_udp_from, decode, max_body, methods, plain_addr,
+    admission, bind_udp, decode, max_body, methods, plain_addr,
 };
 pub use rivven_transport_seal::{datagram, gossip_keys};
 pub use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr};

@@ -77,20 +77,20 @@ impl Provider {
     pub fn by_name(name: &str) -> Result<Self, ProviderError> {
         match name {
             "rust-crypto" => Ok(Self::rust_crypto()),
-            #[cfg(feature = "crypto-ring")]
-            "ring" => Ok(Self::ring()),
-            #[cfg(not(feature = "crypto-ring"))]
-            "ring" => Err(ProviderError::NotBuilt {
-                name: "ring",
-                feature: "crypto-ring",
-            }),
-            #[cfg(feature = "crypto-aws-lc-rs")]
-            "aws-lc-rs" => Ok(Self::aws_lc_rs()),
-            #[cfg(not(feature = "crypto-aws-lc-rs"))]
-            "aws-lc-rs" => Err(ProviderError::NotBuilt {
-                name: "aws-lc-rs",
-                feature: "crypto-aws-lc-rs",
-            }),
+            "ring" => cfg_select! {
+                feature = "crypto-ring" => Ok(Self::ring()),
+                _ => Err(ProviderError::NotBuilt {
+                    name: "ring",
+                    feature: "crypto-ring",
+                }),
+            },
+            "aws-lc-rs" => cfg_select! {
+                feature = "crypto-aws-lc-rs" => Ok(Self::aws_lc_rs()),
+                _ => Err(ProviderError::NotBuilt {
+                    name: "aws-lc-rs",
+                    feature: "crypto-aws-lc-rs",
+                }),
+            },
             other => Err(ProviderError::Unknown {
                 name: other.to_owned(),
             }),

@@ -21,6 +21,7 @@ pub struct RingDiff<'a> {
 
 /// Range of positions whose owner changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Moved<'a> {
     /// First position of the range.
     pub first: Position,

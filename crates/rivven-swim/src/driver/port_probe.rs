@@ -11,7 +11,7 @@ use std::{
     vec::Vec,
 };
 
-use rivven_transport_rpc::{TaskGroup, connect_udp_from};
+use rivven_transport_rpc::{TaskGroup, connect_udp};
 use rivven_types::NodeId;
 use tokio::sync::Semaphore;
 use tracing::debug;
@@ -60,7 +60,7 @@ impl PortProbes {
 
 /// Returns when the operating system reports that the port at `to` is closed; otherwise waits forever.
 async fn wait_for_refusal(local: SocketAddr, to: SocketAddr, datagram: &[u8]) -> io::Result<()> {
-    let socket = connect_udp_from(local, to).await?;
+    let socket = connect_udp(local, to).await?;
     socket.send(datagram).await?;
     loop {
         // Received data is no proof of anything; only a refusal counts.

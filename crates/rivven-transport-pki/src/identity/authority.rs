@@ -138,7 +138,7 @@ impl CertificateAuthority {
     ///
     /// # Errors
     /// [`IdentityError::Entropy`], or [`IdentityError::Issue`].
-    pub fn certify_successor(&self, successor: &Self) -> Result<String, IdentityError> {
+    pub(super) fn certify_successor(&self, successor: &Self) -> Result<String, IdentityError> {
         let uri = name::authority_uri(self.cluster);
         let name = DnValue::Utf8String(successor.name.clone());
         let mut params = params(name, &uri, Validity::from_now(AUTHORITY_LIFE))?;
@@ -231,7 +231,7 @@ remedy: "let this authority sign an intermediate one with such a key, or issue t
 
     /// Restricts clients that get a certificate later to these keys. Without grants, they may use all keys.
     #[must_use]
-    pub fn with_key_grants(mut self, grants: KeyGrants) -> Self {
+    pub(super) fn with_key_grants(mut self, grants: KeyGrants) -> Self {
         self.grants = grants;
         self
     }
@@ -239,7 +239,7 @@ remedy: "let this authority sign an intermediate one with such a key, or issue t
     /// Gives operators and clients that get a certificate later this role. By default, operators are
     /// [`AccessRole::Admin`], and clients [`AccessRole::Client`].
     #[must_use]
-    pub fn with_role(mut self, role: AccessRole) -> Self {
+    pub(super) fn with_role(mut self, role: AccessRole) -> Self {
         self.role = Some(role);
         self
     }

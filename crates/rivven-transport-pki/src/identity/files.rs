@@ -160,10 +160,10 @@ impl Files {
     pub(super) fn stamps(&self) -> io::Result<Stamps> {
         let stamp = |path: &Path| {
             let metadata = fs::metadata(path)?;
-            #[cfg(unix)]
-            let inode = std::os::unix::fs::MetadataExt::ino(&metadata);
-            #[cfg(not(unix))]
-            let inode = 0;
+            let inode = cfg_select! {
+                unix => std::os::unix::fs::MetadataExt::ino(&metadata),
+                _ => 0,
+            };
             Ok::<_, io::Error>((metadata.modified()?, metadata.len(), inode))
         };
         Ok([stamp(&self.ca)?, stamp(&self.certificate)?, stamp(&self.key)?])

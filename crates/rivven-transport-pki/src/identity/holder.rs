@@ -13,9 +13,11 @@ use super::{
 
 /// Rights of the holder of `certificate`, which has connected from `address`.
 pub fn rights_of(subject: &Subject, address: SocketAddr, certificate: &CertificateDer<'_>) -> Rights {
-    let Some(access) = access_of(subject, certificate) else {
-        // Every subject has an access, except nodes and observers.
+    if subject.is_member() {
         return Rights::MEMBER;
+    }
+    let Some(access) = access_of(subject, certificate) else {
+        return Rights::without_certificate(address);
     };
     Rights::of(Arc::new(Principal {
         name: format!("{}/{}", subject.role(), subject.id()),

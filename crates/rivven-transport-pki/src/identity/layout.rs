@@ -108,24 +108,19 @@ pub enum Issued {
 /// [`IdentityError`]: files missing or inconsistent, `BadNodes` for node 0, or not writable. An existing
 /// certificate is replaced atomically.
 pub fn issue_node(out: &Path, node: NodeId) -> Result<Issued, IdentityError> {
-    issue_node_with(out, node, &SanTemplate::default())
+    issue_to(out, &Subject::Node(node), &SanTemplate::default())
 }
 
-/// [`issue_node`] for a cluster whose certificate names follow `template`.
+/// [`issue_node`] for any subject, with a name that follows `template`.
 ///
-/// # Errors
-/// As [`issue_node`]; `Malformed` if the existing certificate follows another template.
-pub fn issue_node_with(out: &Path, node: NodeId, template: &SanTemplate) -> Result<Issued, IdentityError> {
-    issue_to(out, &Subject::Node(node), template)
-}
-
-/// [`issue_node_with`] for any subject. Directories of operators and clients contain no gossip key. They keep the
+/// Directories of operators and clients contain no gossip key. They keep the
 /// rights of their earlier certificate, even if their directory was deleted.
 ///
 /// # Errors
-/// As [`issue_node_with`]; `RightsUnknown` if `out` cannot tell whether the holder had a certificate.
+/// As [`issue_node`]; `Unsupported` if the existing certificate follows another template;
+/// `RightsUnknown` if `out` cannot tell whether the holder had a certificate.
 pub fn issue_to(out: &Path, subject: &Subject, template: &SanTemplate) -> Result<Issued, IdentityError> {
-    issue(out, subject, template, AccessChange::default())
+    issue_with_access(out, subject, template, AccessChange::default())
 }
 
 /// Permissions of an operator or client that differ from those of its earlier certificate.
@@ -136,19 +131,6 @@ pub struct AccessChange {
     pub role: Option<AccessRole>,
     /// Granted keys. Default: those of the earlier certificate, unless a role other than [`AccessRole::Client`] is given.
     pub keys: Option<KeyGrants>,
-}
-
-/// [`issue_to`] with a role and granted keys for an operator or client.
-///
-/// # Errors
-/// As [`issue_to`].
-pub fn issue_with_access(
-    out: &Path,
-    subject: &Subject,
-    template: &SanTemplate,
-    access: AccessChange,
-) -> Result<Issued, IdentityError> {
-    issue(out, subject, template, access)
 }
 
 /// [`issue_to`] for a client that may use only the keys in `grants`. Without grants, it may use all keys; [`issue_to`]
@@ -166,10 +148,14 @@ pub fn issue_client(
         role: None,
         keys: Some(grants),
     };
-    issue(out, &Subject::Client(client), template, access)
+    issue_with_access(out, &Subject::Client(client), template, access)
 }
 
-fn issue(
+/// [`issue_to`] with a role and granted keys for an operator or client.
+///
+/// # Errors
+/// As [`issue_to`].
+pub fn issue_with_access(
     out: &Path,
     subject: &Subject,
     template: &SanTemplate,

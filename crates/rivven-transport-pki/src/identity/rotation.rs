@@ -37,7 +37,7 @@ use super::{
 use crate::clock::WallClock;
 
 /// Private key of the new authority until members have certificates from it.
-pub const NEW_CA_KEY_FILE: &str = "ca-new.key";
+const NEW_CA_KEY_FILE: &str = "ca-new.key";
 
 /// Private key of the earlier authority, which is to be deleted at the end.
 pub const OLD_CA_KEY_FILE: &str = "ca-old.key";

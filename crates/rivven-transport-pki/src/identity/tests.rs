@@ -265,9 +265,12 @@ fn a_cluster_can_use_another_name_template() {
     let spiffe: SanTemplate = "spiffe://example.org/{cluster}/{role}/{id}".parse().unwrap();
     let cluster = write_cluster_with(out.path(), &[1], &spiffe, KeyKind::default()).unwrap();
     for (node, expected) in [(1, Issued::Renewed), (2, Issued::Added)] {
-        assert_eq!(issue_node_with(out.path(), node, &spiffe).unwrap(), expected);
+        assert_eq!(
+            issue_to(out.path(), &Subject::Node(node), &spiffe).unwrap(),
+            expected
+        );
         let dir = out.path().join(node_dir_name(node));
-        let identity = NodeIdentity::load_with(&dir, &spiffe).unwrap();
+        let identity = NodeIdentity::load_as(&dir, &spiffe, &Provider::default()).unwrap();
         assert_eq!((identity.cluster(), identity.node()), (cluster, node));
         check(NodeIdentity::load(&dir), "identity-malformed", "template");
     }

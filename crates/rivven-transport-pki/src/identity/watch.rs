@@ -136,8 +136,7 @@ impl IdentityWatch {
 /// Reloads of an [`IdentityWatch`] by the transport that uses it.
 impl IdentityWatch {
     /// Whether the identity came from files.
-    #[doc(hidden)]
-    pub fn has_files(&self) -> bool {
+    pub(crate) fn has_files(&self) -> bool {
         self.0.current.borrow().files().is_some()
     }
 

@@ -6,7 +6,7 @@ use x509_cert::{
     SubjectPublicKeyInfo,
     certificate::{CertificateInner, Profile, TbsCertificateInner},
     der::{
-        Any, Decode, Encode as _, EncodeValue, Result, Tag, Tagged,
+        Any, Decode, Encode as _, EncodeValue, ErrorKind, Result, Tag, Tagged,
         asn1::{BitStringRef, ObjectIdentifier},
         oid::AssociatedOid,
     },
@@ -170,7 +170,10 @@ pub(super) struct Renamed {
 impl Renamed {
     /// `certificate` with another issuer and possibly subject, both encoded as [`Certificate::subject`].
     pub(super) fn new(certificate: &[u8], issuer: &[u8], subject: Option<&[u8]>) -> Result<Self> {
-        let [signed, algorithm, _signature] = <[Any; 3]>::from_der(certificate)?;
+        let parts = Vec::<Any>::from_der(certificate)?;
+        let Ok([signed, algorithm, _signature]) = <[Any; 3]>::try_from(parts) else {
+            return Err(ErrorKind::Failed.into());
+        };
         let mut fields: Vec<Any> = signed.decode_as()?;
         for (at, field) in fields.iter_mut().enumerate() {
             match (at, subject) {
@@ -186,7 +189,7 @@ impl Renamed {
     /// Complete certificate, DER.
     pub(super) fn with_signature(self, signature: &[u8]) -> Result<Vec<u8>> {
         let signature = Any::encode_from(&BitStringRef::from_bytes(signature)?)?;
-        [Any::from_der(&self.signed)?, self.algorithm, signature].to_der()
+        vec![Any::from_der(&self.signed)?, self.algorithm, signature].to_der()
     }
 }
 

@@ -23,7 +23,7 @@ pub fn now() -> Duration {
 
 /// Time at which a certificate is due for renewal: two thirds of its lifetime. As time since 1 January 1970.
 #[must_use]
-pub fn renew_at(validity: Validity) -> Duration {
+fn renew_at(validity: Validity) -> Duration {
     at(validity, 2, 3)
 }
 

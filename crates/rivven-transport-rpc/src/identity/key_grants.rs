@@ -11,7 +11,7 @@ const PREFIX: &str = "urn:rivven:";
 pub(super) const ROLE_PREFIX: &str = "urn:rivven:role:";
 
 /// Maximum number of grants in a certificate.
-pub const MAX_KEY_GRANTS: usize = 64;
+const MAX_KEY_GRANTS: usize = 64;
 
 /// Longest key prefix of a grant in bytes.
 const MAX_KEY_PREFIX: usize = 512;

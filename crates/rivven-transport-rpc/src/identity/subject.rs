@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use rivven_types::NodeId;
 
 /// Longest name of a client or operator, in bytes.
-pub const MAX_LABEL: usize = 64;
+const MAX_LABEL: usize = 64;
 
 /// The text is not a certificate name in canonical form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

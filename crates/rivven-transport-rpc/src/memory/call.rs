@@ -278,7 +278,7 @@ impl Call {
                     Ok(Answer::Response(body)) => Ok(body),
                     Ok(Answer::Rejected(rejection)) => Err(CallError::Rejected(rejection)),
                     Ok(Answer::Lost) | Err(_) => {
-                        Err(interrupted("the handler ended without an answer; see the peer's log"))
+                        Err(interrupted("the handler ended without an answer, for a cause that the peer's log has"))
                     }
                 },
                 () = peer.gone.cancelled() => return Err(interrupted("the peer has left")),

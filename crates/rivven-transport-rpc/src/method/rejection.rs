@@ -157,8 +157,11 @@ impl Rejection {
     /// Marks this rejection as the error of the handler of a program.
     pub(crate) fn of_handler(mut self) -> Self {
         if matches!(self.delivery(), Some(Delivery::Refused | Delivery::Undelivered)) {
-            self.message = format!("{} ({})", self.message, self.code);
-            self.code = codes::MAYBE_EXECUTED.into();
+            let with_code = |cause: &str| Self::maybe_executed(format_args!("{cause} ({})", self.code));
+            return match self.cause_and_remedy() {
+                Some((cause, remedy)) => with_code(cause).with_remedy(remedy),
+                None => with_code(&self.message),
+            };
         }
         self.origin = match self.code == codes::MAYBE_EXECUTED {
             true => Origin::Library,

@@ -322,7 +322,7 @@ impl<'a> Sender<'a> {
             Frame::Rejected(body) => Err(TransferError::Rejected(Rejection::decode(&body))),
             Frame::Lost => Err(TransferError::MaybeExecuted {
                 node: self.to,
-                cause: "the handler ended without an answer; see the peer's log".into(),
+                cause: "the handler ended without an answer, for a cause that the peer's log has".into(),
             }),
             Frame::Open { .. } | Frame::Data(_) | Frame::End | Frame::Start(_) | Frame::Held(_) => {
                 Err(self.lost(&Broken("the peer broke the protocol of transfers".into())))

@@ -149,7 +149,7 @@ impl Admission {
     ///
     /// # Errors
     /// `append-quota` if the client is more than a second ahead of its allowed rate. The append is then not counted.
-    pub fn count_append(&self, client: &str, bytes: usize) -> Result<(), Rejection> {
+    fn count_append(&self, client: &str, bytes: usize) -> Result<(), Rejection> {
         let Some(per_second) = self.rate_of(Quota::AppendBytes) else {
             return Ok(());
         };

@@ -219,7 +219,7 @@ impl Router {
                 error!(method = method.name, "handler panicked");
                 Err(CallError::MaybeExecuted {
                     node,
-                    cause: "the handler ended without an answer; see this node's log".into(),
+                    cause: "the handler ended without an answer, for a cause that this node's log has".into(),
                 })
             }
             Err(_) => Err(CallError::Deadline),

@@ -2,7 +2,7 @@
 
 use std::{io, time::Duration};
 
-use rivven_types::{NodeId, explain};
+use rivven_types::{NodeId, codes, explain};
 
 use crate::{CallError, Outcome, Rejection, call::FromPeer};
 
@@ -81,7 +81,7 @@ impl TransferError {
             Self::NotBegun(_) => "not-begun",
             Self::Rejected(_) => "rejected",
             Self::Interrupted { cause, .. } => cause.code(),
-            Self::MaybeExecuted { .. } => "maybe-executed",
+            Self::MaybeExecuted { .. } => codes::MAYBE_EXECUTED.as_str(),
         }
     }
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use rivven_crypto::{EntropyError, SigningKey};
 use rivven_transport_rpc::{CallCtx, Method, MethodSpec, Rejection};
 use rivven_transport_seal::internal::FileMode;
-use rivven_types::{Explain as _, PeerAddr, Retry, explain, internal::encoding};
+use rivven_types::{ErrorClass, Explain as _, PeerAddr, explain, internal::encoding};
 use tokio::time::{Instant, sleep};
 use zeroize::{Zeroize as _, Zeroizing};
 
@@ -131,7 +131,7 @@ impl JoinError {
     /// Whether another attempt, or another address, cannot help.
     fn is_final(&self) -> bool {
         match self {
-            Self::Refused(rejection) => rejection.explain().class.retry() != Retry::Later,
+            Self::Refused(rejection) => rejection.explain().class != ErrorClass::Unavailable,
             Self::Unreachable { .. } | Self::Interrupted { .. } => false,
             Self::OtherAuthority { .. } | Self::Identity(_) | Self::Entropy(_) => true,
         }

@@ -12,6 +12,7 @@ use crate::limits;
 
 /// Socket buffers that this machine grants to a QUIC endpoint, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct UdpBuffers {
     /// Requested size of each buffer.
     pub wanted: usize,
@@ -46,7 +47,7 @@ impl UdpBuffers {
 
     /// Whether the system grants less than requested.
     #[must_use]
-    pub const fn are_small(&self) -> bool {
+    const fn are_small(&self) -> bool {
         self.receive < self.wanted || self.send < self.wanted
     }
 }

@@ -180,7 +180,7 @@ impl CallStream {
             Answer::Rejected(rejection) => CallError::Rejected(rejection),
             Answer::Lost => CallError::MaybeExecuted {
                 node,
-                cause: "the handler ended without an answer; see the peer's log".into(),
+                cause: "the handler ended without an answer, for a cause that the peer's log has".into(),
             },
             Answer::Expired if self.outbox.take_back(in_flight.call).is_some() => failures::unsent_in_time(),
             Answer::Expired => {

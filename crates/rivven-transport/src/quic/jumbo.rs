@@ -29,27 +29,30 @@ fn packet_within(mtu: u32) -> Option<u16> {
     Some(u16::try_from(payload).unwrap_or(u16::MAX).min(MAX_PACKET))
 }
 
-/// Asks the operating system for the MTU of the route to `remote`. Sends no packet.
-#[cfg(target_os = "linux")]
-fn route_mtu(remote: SocketAddr) -> Option<u32> {
-    use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
+cfg_select! {
+    target_os = "linux" => {
+        /// Asks the operating system for the MTU of the route to `remote`. Sends no packet.
+        fn route_mtu(remote: SocketAddr) -> Option<u32> {
+            use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
 
-    use rustix::net::sockopt::{ip_mtu, ipv6_mtu};
+            use rustix::net::sockopt::{ip_mtu, ipv6_mtu};
 
-    let remote = rivven_transport_rpc::plain_addr(remote);
-    let connect_from = |local: SocketAddr| {
-        let socket = UdpSocket::bind(local).ok()?;
-        socket.connect(remote).ok().map(|()| socket)
-    };
-    match remote {
-        SocketAddr::V4(_) => ip_mtu(connect_from((Ipv4Addr::UNSPECIFIED, 0).into())?).ok(),
-        SocketAddr::V6(_) => ipv6_mtu(connect_from((Ipv6Addr::UNSPECIFIED, 0).into())?).ok(),
+            let remote = rivven_transport_rpc::plain_addr(remote);
+            let connect_from = |local: SocketAddr| {
+                let socket = UdpSocket::bind(local).ok()?;
+                socket.connect(remote).ok().map(|()| socket)
+            };
+            match remote {
+                SocketAddr::V4(_) => ip_mtu(connect_from((Ipv4Addr::UNSPECIFIED, 0).into())?).ok(),
+                SocketAddr::V6(_) => ipv6_mtu(connect_from((Ipv6Addr::UNSPECIFIED, 0).into())?).ok(),
+            }
+        }
     }
-}
-
-#[cfg(not(target_os = "linux"))]
-const fn route_mtu(_remote: SocketAddr) -> Option<u32> {
-    None
+    _ => {
+        const fn route_mtu(_remote: SocketAddr) -> Option<u32> {
+            None
+        }
+    }
 }
 
 #[cfg(test)]

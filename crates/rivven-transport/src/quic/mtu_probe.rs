@@ -10,7 +10,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use quinn::udp::UdpSocketState;
-use rivven_transport_rpc::connect_udp_from;
+use rivven_transport_rpc::connect_udp;
 use tokio::time::sleep;
 
 use super::version_probe::count_answers;
@@ -31,7 +31,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// they may be fragmented. Takes 1.2 s.
 pub(super) async fn is_too_small(local: SocketAddr, remote: SocketAddr) -> bool {
     sleep(DELAY).await;
-    let sockets = tokio::try_join!(connect_udp_from(local, remote), connect_udp_from(local, remote));
+    let sockets = tokio::try_join!(connect_udp(local, remote), connect_udp(local, remote));
     let Ok((fragmenting, whole)) = sockets else {
         return false;
     };

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_transport_rpc::connect_udp_from;
+use rivven_transport_rpc::connect_udp;
 use tokio::{
     net::UdpSocket,
     sync::Mutex,
@@ -49,14 +49,11 @@ impl PortProbe {
             .as_ref()
             .is_some_and(|last| last.remote == remote && is_recent(last))
         {
-            *last = connect_udp_from(local, remote)
-                .await
-                .ok()
-                .map(|socket| LastProbe {
-                    remote,
-                    socket,
-                    refused: None,
-                });
+            *last = connect_udp(local, remote).await.ok().map(|socket| LastProbe {
+                remote,
+                socket,
+                refused: None,
+            });
         }
         let Some(last) = last.as_mut() else { return false };
         if last.refused.is_none() {

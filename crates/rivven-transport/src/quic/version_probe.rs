@@ -9,7 +9,7 @@ use std::{net::SocketAddr, time::Duration};
 
 use bytes::{Buf, BufMut};
 use rivven_crypto::random_bytes;
-use rivven_transport_rpc::connect_udp_from;
+use rivven_transport_rpc::connect_udp;
 use tokio::{
     net::UdpSocket,
     time::{Instant, timeout_at},
@@ -79,7 +79,7 @@ pub(super) enum Listens {
 ///
 /// Cancel safe; the caller limits the time.
 pub(super) async fn listens(local: SocketAddr, remote: SocketAddr, interval: Duration) -> Option<Listens> {
-    let socket = connect_udp_from(local, remote).await.ok()?;
+    let socket = connect_udp(local, remote).await.ok()?;
     let ids = Ids(random_bytes().ok()?);
     let mut answer = [0; MAX_ANSWER];
     for number in 0..=u16::MAX {

@@ -420,6 +420,11 @@ async fn joining_works_with_another_name_template() {
     ledger.issue(token.id(), 4, token.expires_s()).unwrap();
     let dir = tempfile::tempdir().unwrap();
     join(&token, dir.path(), TIMEOUT).await.unwrap();
-    assert_eq!(NodeIdentity::load_with(dir.path(), &template).unwrap().node(), 4);
+    assert_eq!(
+        NodeIdentity::load_as(dir.path(), &template, &crate::Provider::default())
+            .unwrap()
+            .node(),
+        4
+    );
     assert!(!dir.path().join(GOSSIP_KEY_FILE).exists());
 }

@@ -138,22 +138,25 @@ async fn both_ends_of_a_call_are_counted_by_peer_class_and_outcome() {
     call(&one, 3, "answer").await.unwrap_err();
     // Lets the cancellation reach the handler.
     tokio::time::sleep(Duration::from_millis(1)).await;
-    sums.check("transport_calls_started_total 2 raft", 5.0);
-    sums.check("transport_calls_total 2 raft answered", 3.0);
-    sums.check("transport_calls_total 2 raft rejected", 1.0);
-    sums.check("transport_calls_total 2 raft deadline", 1.0);
-    sums.check("transport_calls_total 3 raft unreachable", 1.0);
-    sums.check("transport_call_seconds 2 raft", 3.0);
-    sums.check("transport_served_started_total 1 raft", 5.0);
-    sums.check("transport_served_total 1 raft answered", 3.0);
-    sums.check("transport_served_total 1 raft rejected", 1.0);
-    sums.check("transport_served_total 1 raft given-up", 1.0);
-    sums.check("transport_served_seconds 1 raft", 3.0);
+    sums.check("rivven_transport_calls_started_total 2 raft", 5.0);
+    sums.check("rivven_transport_calls_total 2 raft answered", 3.0);
+    sums.check("rivven_transport_calls_total 2 raft rejected", 1.0);
+    sums.check("rivven_transport_calls_total 2 raft deadline", 1.0);
+    sums.check("rivven_transport_calls_total 3 raft unreachable", 1.0);
+    sums.check("rivven_transport_call_seconds 2 raft", 3.0);
+    sums.check("rivven_transport_served_started_total 1 raft", 5.0);
+    sums.check("rivven_transport_served_total 1 raft answered", 3.0);
+    sums.check("rivven_transport_served_total 1 raft rejected", 1.0);
+    sums.check("rivven_transport_served_total 1 raft given-up", 1.0);
+    sums.check("rivven_transport_served_seconds 1 raft", 3.0);
     // An encoded string has one byte for its length. Requests and responses are counted at both ends.
-    sums.check("transport_sent_bytes_total 2 raft", 3.0 * 7.0 + 7.0 + 5.0);
-    sums.check("transport_received_bytes_total 2 raft", 3.0 * 7.0);
-    sums.check("transport_received_bytes_total 1 raft", 3.0 * 7.0 + 7.0 + 5.0);
-    sums.check("transport_sent_bytes_total 1 raft", 3.0 * 7.0);
+    sums.check("rivven_transport_sent_bytes_total 2 raft", 3.0 * 7.0 + 7.0 + 5.0);
+    sums.check("rivven_transport_received_bytes_total 2 raft", 3.0 * 7.0);
+    sums.check(
+        "rivven_transport_received_bytes_total 1 raft",
+        3.0 * 7.0 + 7.0 + 5.0,
+    );
+    sums.check("rivven_transport_sent_bytes_total 1 raft", 3.0 * 7.0);
     drop((one, two));
 }
 
@@ -166,7 +169,7 @@ async fn a_dropped_call_counts_as_given_up() {
     let _two = join(&network, 2);
     let given_up = tokio::time::timeout(Duration::from_millis(5), call(&one, 2, "wait")).await;
     assert!(given_up.is_err());
-    sums.check("transport_calls_total 2 raft given-up", 1.0);
+    sums.check("rivven_transport_calls_total 2 raft given-up", 1.0);
 }
 
 #[test]
@@ -179,12 +182,12 @@ fn peers_beyond_the_bound_share_one_label() {
         calls.begin(node, Class::Control, 1).answered(1);
     }
     let rest = 2.0 * (many as f64 - MAX_LABELLED_PEERS as f64);
-    sums.check("transport_calls_total other control answered", rest);
-    sums.check("transport_calls_total 0 control answered", 2.0);
+    sums.check("rivven_transport_calls_total other control answered", rest);
+    sums.check("rivven_transport_calls_total 0 control answered", 2.0);
     let labels = sums.names();
     let labels = labels
         .iter()
-        .filter(|name| name.starts_with("transport_calls_total"))
+        .filter(|name| name.starts_with("rivven_transport_calls_total"))
         .count();
     assert_eq!(labels, MAX_LABELLED_PEERS + 1);
 }
@@ -201,12 +204,12 @@ async fn removed_peers_leave_their_labels_to_later_ones() {
         call(&peer, 1, "answer").await.unwrap();
         one.deny(node);
         call(&one, node, "answer").await.unwrap_err();
-        sums.check(&format!("transport_calls_started_total {node} raft"), 1.0);
-        sums.check(&format!("transport_served_started_total {node} raft"), 1.0);
+        sums.check(&format!("rivven_transport_calls_started_total {node} raft"), 1.0);
+        sums.check(&format!("rivven_transport_served_started_total {node} raft"), 1.0);
     }
     one.allow(2);
     call(&one, 2, "answer").await.unwrap_err();
-    sums.check("transport_calls_started_total 2 raft", 2.0);
+    sums.check("rivven_transport_calls_started_total 2 raft", 2.0);
 }
 
 #[test]
@@ -224,12 +227,18 @@ fn datagrams_are_counted_and_those_dropped_by_reason() {
         opener.open(&sealed, &mut out).unwrap_err();
     }
     opener.open(b"", &mut out).unwrap_err();
-    sums.check("transport_datagrams_sealed_total", 1.0);
-    sums.check("transport_datagram_sealed_bytes_total", sealed.len() as f64);
-    sums.check("transport_datagrams_opened_total", 1.0);
-    sums.check("transport_datagram_opened_bytes_total", sealed.len() as f64);
-    sums.check("transport_datagrams_dropped_total datagram-replayed", 2.0);
-    sums.check("transport_datagrams_dropped_total datagram-too-short", 1.0);
+    sums.check("rivven_transport_datagrams_sealed_total", 1.0);
+    sums.check(
+        "rivven_transport_datagram_sealed_bytes_total",
+        sealed.len() as f64,
+    );
+    sums.check("rivven_transport_datagrams_opened_total", 1.0);
+    sums.check(
+        "rivven_transport_datagram_opened_bytes_total",
+        sealed.len() as f64,
+    );
+    sums.check("rivven_transport_datagrams_dropped_total datagram-replayed", 2.0);
+    sums.check("rivven_transport_datagrams_dropped_total datagram-too-short", 1.0);
 }
 
 transfers! {
@@ -269,21 +278,21 @@ async fn both_ends_of_a_transfer_are_counted_and_refusals_before_a_handler_by_th
     let two = network.join(first_start(2), router.clone()).unwrap();
     assert_eq!(send_text(&one, 2, "yes").await.unwrap(), 10);
     send_text(&one, 2, "no").await.unwrap_err();
-    sums.check("transport_transfers_total sent text answered", 1.0);
-    sums.check("transport_transfers_total received text answered", 1.0);
-    sums.check("transport_transfer_bytes_total 2 sent text", 10.0);
-    sums.check("transport_transfer_bytes_total 1 received text", 10.0);
-    sums.check("transport_transfers_total sent text rejected", 1.0);
-    sums.check("transport_transfers_total received text rejected", 1.0);
+    sums.check("rivven_transport_transfers_total sent text answered", 1.0);
+    sums.check("rivven_transport_transfers_total received text answered", 1.0);
+    sums.check("rivven_transport_transfer_bytes_total 2 sent text", 10.0);
+    sums.check("rivven_transport_transfer_bytes_total 1 received text", 10.0);
+    sums.check("rivven_transport_transfers_total sent text rejected", 1.0);
+    sums.check("rivven_transport_transfers_total received text rejected", 1.0);
     router.clear();
     send_text(&one, 2, "yes").await.unwrap_err();
     call(&one, 2, "answer").await.unwrap_err();
-    sums.check("transport_transfers_total received unknown refused", 1.0);
-    sums.check("transport_refused_total bulk unknown-transfer", 1.0);
-    sums.check("transport_refused_total raft unknown-method", 1.0);
+    sums.check("rivven_transport_transfers_total received unknown refused", 1.0);
+    sums.check("rivven_transport_refused_total bulk unknown-transfer", 1.0);
+    sums.check("rivven_transport_refused_total raft unknown-method", 1.0);
     drop(two);
     send_text(&one, 3, "yes").await.unwrap_err();
-    sums.check("transport_transfers_total sent text not-begun", 1.0);
+    sums.check("rivven_transport_transfers_total sent text not-begun", 1.0);
 }
 
 /// Starts a node without handlers, whose tasks all run on the calling thread, where the test's recorder is
@@ -311,12 +320,12 @@ async fn connections_are_counted_while_they_last_and_those_that_came_to_nothing_
     let ctx = || CallCtx::timeout(Duration::from_secs(2));
     let refused = one.call::<Do>(2, &"answer".into(), ctx()).await.unwrap_err();
     assert_eq!(refused.code(), "unknown-method");
-    sums.check("transport_refused_total raft unknown-method", 1.0);
-    sums.check("transport_connections dialled main", 1.0);
-    sums.check("transport_connections accepted main", 1.0);
+    sums.check("rivven_transport_refused_total raft unknown-method", 1.0);
+    sums.check("rivven_transport_connections dialled main", 1.0);
+    sums.check("rivven_transport_connections accepted main", 1.0);
     one.call::<Do>(3, &"answer".into(), ctx()).await.unwrap_err();
     // Each node trusts its own authority only. The first to see the other's certificate reports the error.
-    let failures = |what: &str| sums.sum_of(&format!("transport_handshake_failures_total {what}"));
+    let failures = |what: &str| sums.sum_of(&format!("rivven_transport_handshake_failures_total {what}"));
     assert!(failures("dialled tls") > 0.0, "{:?}", sums.names());
     let end = Instant::now() + Duration::from_secs(10);
     while failures("accepted tls-by-peer") == 0.0 {
@@ -327,8 +336,8 @@ async fn connections_are_counted_while_they_last_and_those_that_came_to_nothing_
         assert_eq!(failures(other), 0.0, "{other} in {:?}", sums.names());
     }
     two.shutdown(Duration::from_millis(100)).await;
-    while sums.sum_of("transport_connections dialled main")
-        + sums.sum_of("transport_connections accepted main")
+    while sums.sum_of("rivven_transport_connections dialled main")
+        + sums.sum_of("rivven_transport_connections accepted main")
         > 0.0
     {
         assert!(Instant::now() < end, "the connection is still counted");

@@ -29,13 +29,15 @@ pub(super) fn preferred() -> Vec<SupportedCipherSuite> {
 }
 
 fn has_aes_instructions() -> bool {
-    #[cfg(any(target_arch = "x86", target_arch = "x86_64"))]
-    return std::arch::is_x86_feature_detected!("aes") && std::arch::is_x86_feature_detected!("pclmulqdq");
-    #[cfg(target_arch = "aarch64")]
-    return std::arch::is_aarch64_feature_detected!("aes")
-        && std::arch::is_aarch64_feature_detected!("pmull");
-    #[cfg(not(any(target_arch = "x86", target_arch = "x86_64", target_arch = "aarch64")))]
-    false
+    cfg_select! {
+        any(target_arch = "x86", target_arch = "x86_64") => {
+            std::arch::is_x86_feature_detected!("aes") && std::arch::is_x86_feature_detected!("pclmulqdq")
+        }
+        target_arch = "aarch64" => {
+            std::arch::is_aarch64_feature_detected!("aes") && std::arch::is_aarch64_feature_detected!("pmull")
+        }
+        _ => false,
+    }
 }
 
 // Usage limits per key: RFC 8446, section 5.5, for records; RFC 9001, section 6.6 and appendix B, for packets.

@@ -56,9 +56,9 @@ fn neighbours_with_the_same_fate_are_one_range() {
             .iter()
             .all(|moved| moved.to.is_some_and(|name| name.as_str() == "node3"))
     );
-    for pair in ranges.windows(2) {
-        let follows = pair[1].first.0 == pair[0].last.0 + 1;
-        assert!(!follows || pair[0].from != pair[1].from);
+    for [one, next] in ranges.array_windows() {
+        let follows = next.first.0 == one.last.0 + 1;
+        assert!(!follows || one.from != next.from);
     }
 }
 

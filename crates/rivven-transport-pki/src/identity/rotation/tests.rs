@@ -25,7 +25,7 @@ fn authority(dir: &Path, template: &SanTemplate) {
 const HOLDERS: [&str; 4] = ["node-1", "node-2", "client-shop", "operator-ann"];
 
 fn load(dir: &Path, holder: &str, template: &SanTemplate) -> NodeIdentity {
-    NodeIdentity::load_with(&dir.join(holder), template).unwrap()
+    NodeIdentity::load_as(&dir.join(holder), template, &rivven_crypto::Provider::default()).unwrap()
 }
 
 fn copy(from: &Path, to: &Path) {

@@ -5,7 +5,7 @@ use std::path::Path;
 use rivven_transport_seal::internal::FileMode;
 
 use super::*;
-use crate::KeyKind;
+use crate::{KeyKind, identity::SanTemplate};
 
 /// Writes the files of a node whose authority uses P-384.
 fn write_p384(dir: &Path, node: NodeId) {
@@ -30,7 +30,7 @@ async fn the_provider_of_an_identity_determines_which_authorities_it_can_verify(
     write_p384(one_dir.path(), 1);
     write_p384(two_dir.path(), 2);
     for one_by in providers() {
-        let one = NodeIdentity::load_by(one_dir.path(), &one_by);
+        let one = NodeIdentity::load_as(one_dir.path(), &SanTemplate::default(), &one_by);
         if one_by.name() == "rust-crypto" {
             let error = one.unwrap_err();
             assert_eq!(error.code(), "identity-malformed");
@@ -41,7 +41,7 @@ async fn the_provider_of_an_identity_determines_which_authorities_it_can_verify(
         assert!(!one.reload().unwrap(), "the files have not changed");
         let one = start(one.current());
         for two_by in providers().into_iter().skip(1) {
-            let two = start(NodeIdentity::load_by(two_dir.path(), &two_by).unwrap());
+            let two = start(NodeIdentity::load_as(two_dir.path(), &SanTemplate::default(), &two_by).unwrap());
             introduce(&one, &two);
             introduce(&two, &one);
             assert_eq!(echo(&one, 2, ctx(5_000)).await.unwrap().0, 1);

@@ -25,11 +25,11 @@ fn every_step_supersedes_the_one_before_and_a_later_term_every_step() {
     // A controller with an older term than its ring continues that ring's term.
     let behind = later.activate(1, 0);
     steps.extend([staged, activated, retired, later, behind]);
-    for pair in steps.windows(2) {
-        assert!(pair[0].version() < pair[1].version(), "{pair:?}");
-        assert_eq!(pair[1].supersedes(Some(&pair[0])), Ok(true));
-        assert_eq!(pair[0].supersedes(Some(&pair[1])), Ok(false));
-        assert_eq!(pair[0].supersedes(None), Ok(true));
+    for [earlier, later] in steps.array_windows() {
+        assert!(earlier.version() < later.version(), "{earlier:?}, {later:?}");
+        assert_eq!(later.supersedes(Some(earlier)), Ok(true));
+        assert_eq!(earlier.supersedes(Some(&later)), Ok(false));
+        assert_eq!(earlier.supersedes(None), Ok(true));
     }
 }
 

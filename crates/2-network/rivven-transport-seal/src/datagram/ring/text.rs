@@ -100,8 +100,8 @@ fn parse(text: &str) -> Option<KeyRing> {
         .map(EpochKey::epoch)
         .collect();
     // Epochs are consecutive, so their low 32 bits tell the keys of one ring apart.
-    let rises = |pair: &[u64]| matches!(pair, [one, other] if one.checked_add(1) == Some(*other));
-    if !epochs.windows(2).all(rises) || urgent > 1 {
+    let rises = |[one, other]: &[u64; 2]| one.checked_add(1) == Some(*other);
+    if !epochs.array_windows().all(rises) || urgent > 1 {
         return None;
     }
     (ring.since_ms, ring.removals, ring.urgent) = (since_ms, removals, urgent == 1);
