@@ -13,9 +13,9 @@ mod command;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    #[cfg(unix)]
-    let result = command::run(xtask_support::root());
-    #[cfg(not(unix))]
-    let result = Err(xtask_support::needs_unix());
+    let result = cfg_select! {
+        unix => command::run(xtask_support::root()),
+        _ => Err(xtask_support::needs_unix()),
+    };
     xtask_support::exit_code(result)
 }

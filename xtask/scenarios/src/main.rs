@@ -3,9 +3,9 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    #[cfg(unix)]
-    let result = xtask_scenarios::run(xtask_support::root());
-    #[cfg(not(unix))]
-    let result = Err(xtask_support::needs_unix());
+    let result = cfg_select! {
+        unix => xtask_scenarios::run(xtask_support::root()),
+        _ => Err(xtask_support::needs_unix()),
+    };
     xtask_support::exit_code(result)
 }

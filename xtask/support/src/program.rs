@@ -70,7 +70,7 @@ pub fn build_commit(root: &Path, commit: &str, name: &str, options: &[&str]) -> 
 }
 
 /// Checks out an earlier commit below the target directory, unless it is there, and returns its root.
-pub fn check_out(root: &Path, commit: &str) -> Result<PathBuf> {
+fn check_out(root: &Path, commit: &str) -> Result<PathBuf> {
     let source = target_directory(root)?.join("releases").join(commit);
     if !source.join("Cargo.toml").exists() {
         // A checkout that failed has left a directory into which git would not clone.

@@ -9,16 +9,19 @@ pub fn cpu_ns() -> Option<u64> {
     time_ns(ClockId::CLOCK_PROCESS_CPUTIME_ID)
 }
 
-/// CPU time of process `id`, in nanoseconds.
-#[cfg(target_os = "linux")]
-pub fn cpu_ns_of(id: u32) -> Option<u64> {
-    let id = nix::unistd::Pid::from_raw(i32::try_from(id).ok()?);
-    time_ns(ClockId::pid_cpu_clock_id(id).ok()?)
-}
-
-#[cfg(not(target_os = "linux"))]
-pub const fn cpu_ns_of(_: u32) -> Option<u64> {
-    None
+cfg_select! {
+    target_os = "linux" => {
+        /// CPU time of process `id`, in nanoseconds.
+        pub fn cpu_ns_of(id: u32) -> Option<u64> {
+            let id = nix::unistd::Pid::from_raw(i32::try_from(id).ok()?);
+            time_ns(ClockId::pid_cpu_clock_id(id).ok()?)
+        }
+    }
+    _ => {
+        pub const fn cpu_ns_of(_: u32) -> Option<u64> {
+            None
+        }
+    }
 }
 
 fn time_ns(clock: ClockId) -> Option<u64> {

@@ -11,6 +11,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use rivven_admin::internal::ops;
 use rivven_cluster::{ClusterConfig, Profile};
 use rivven_node::harness::{Harness, HarnessOptions, until};
 use tokio::time::{Instant, sleep};
@@ -133,7 +134,7 @@ impl Site {
         let is_finalized = async || {
             let mut admin = site.harness.client(1).map_err(|error| error.to_string())?;
             let features = admin
-                .features()
+                .send(ops::Features)
                 .await
                 .map_err(|error| error.to_string())?
                 .features;

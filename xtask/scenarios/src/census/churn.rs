@@ -3,10 +3,12 @@
 use std::{fs, time::Duration};
 
 use anyhow::{Result, ensure};
-use rivven_admin::{ChangeTopicBody, CreateTokenBody, CreateTopicBody, RevokeBody};
+use rivven_admin::internal::{
+    ChangeTopicBody, CreateTokenBody, CreateTopicBody, Json, MakeJoinTokenBody, RevokeBody, ops,
+};
 use rivven_cluster::NodeId;
 use rivven_node::{
-    client::{AdminClient, ClientError, MemberAction, MemberAsk},
+    client::{AdminClient, ClientError},
     harness::STOP_GRACE,
 };
 
@@ -14,6 +16,7 @@ use super::{
     names::{self, GUEST_IDS, LASTING, STATE_FILE, WITNESS},
     site::{Site, retry},
 };
+use crate::cluster_test::members::waiting;
 
 /// Interval of the rounds with a member, a state, restarts and a pause, which take most of the time.
 const RESTART_INTERVAL: u32 = 5;
@@ -35,7 +38,12 @@ pub(super) async fn found(site: &mut Site) -> Result<()> {
         settings: [("retention-time".into(), Some("1h".into()))].into(),
     };
     change(site, &[], async |admin| {
-        admin.change_topic(LASTING, &retention).await
+        admin
+            .send(ops::ChangeTopic {
+                name: LASTING.to_owned(),
+                body: Json::new(&retention),
+            })
+            .await
     })
     .await?;
     site.clients(&format!("state {LASTING}")).await?;
@@ -58,13 +66,12 @@ pub(super) async fn round(site: &mut Site, round: u32) -> Result<()> {
     }
     let guest = GUEST_IDS + NodeId::from(round);
     site.clients(&format!("certify {guest}")).await?;
-    let ask = MemberAsk {
-        node: guest,
-        action: MemberAction::Add { role: None },
-        force: None,
-        wait: Duration::ZERO,
+    let request = ops::AddMember {
+        id: guest,
+        role: None,
+        options: waiting(Duration::ZERO),
     };
-    change(site, &[], async |admin| admin.change_member(&ask).await).await?;
+    change(site, &[], async |admin| admin.send(request.clone()).await).await?;
     site.harness.add(guest)?;
     site.prepare(guest)?;
     site.start().await?;
@@ -73,7 +80,14 @@ pub(super) async fn round(site: &mut Site, round: u32) -> Result<()> {
         holder: Some(format!("client/{}", names::of_client(round, 0))),
         ..RevokeBody::default()
     };
-    change(site, &[], async |admin| admin.revoke(&revoke).await).await?;
+    change(site, &[], async |admin| {
+        admin
+            .send(ops::Revoke {
+                body: Json::new(&revoke),
+            })
+            .await
+    })
+    .await?;
     remove_member(site, guest).await?;
     site.note(&format!("member {guest} has come and gone"));
     add_and_delete_state(site, &names::of_round(round)).await?;
@@ -86,7 +100,7 @@ async fn serve_clients(site: &Site, round: u32) -> Result<()> {
     create_topic(site, &name).await?;
     site.clients(&format!("churn {round}")).await?;
     change(site, &["unknown-topic"], async |admin| {
-        admin.delete_topic(&name).await
+        admin.send(ops::DeleteTopic { name: name.clone() }).await
     })
     .await?;
     // One token is revoked; the other, and the join token, expire.
@@ -95,7 +109,14 @@ async fn serve_clients(site: &Site, round: u32) -> Result<()> {
     use_token(site, &format!("{name}-expiring")).await?;
     let absent = GUEST_IDS + NodeId::from(round) + 1;
     change(site, &[], async |admin| {
-        admin.join_token(absent, Some(TOKEN_LIFE)).await
+        admin
+            .send(ops::CreateJoinToken {
+                body: Json::new(&MakeJoinTokenBody {
+                    node: absent,
+                    life_s: Some(TOKEN_LIFE.as_secs()),
+                }),
+            })
+            .await
     })
     .await
 }
@@ -105,9 +126,14 @@ async fn create_topic(site: &Site, name: &str) -> Result<()> {
         name: name.to_owned(),
         partitions: PARTITIONS,
         replication_factor: Some(3),
+        ..Default::default()
     };
     change(site, &["topic-exists"], async |admin| {
-        admin.create_topic(&topic).await
+        admin
+            .send(ops::CreateTopic {
+                body: Json::new(&topic),
+            })
+            .await
     })
     .await
 }
@@ -120,7 +146,12 @@ async fn use_token(site: &Site, name: &str) -> Result<()> {
         ..CreateTokenBody::default()
     };
     let created = retry("a token is created", async || {
-        let created = site.admin(WITNESS)?.create_token(&body).await;
+        let created = site
+            .admin(WITNESS)?
+            .send(ops::CreateToken {
+                body: Json::new(&body),
+            })
+            .await;
         if created.is_err() {
             // It may exist, and its secret is lost.
             revoke_token(site, name).await?;
@@ -129,14 +160,18 @@ async fn use_token(site: &Site, name: &str) -> Result<()> {
     });
     let mut viewer = site.holder_of(&created.await?.token, WITNESS)?;
     retry("a token is accepted", async || {
-        Ok(viewer.tokens().await.map(drop)?)
+        Ok(viewer.send(ops::Tokens::default()).await.map(drop)?)
     })
     .await
 }
 
 async fn revoke_token(site: &Site, name: &str) -> Result<()> {
     change(site, &["unknown-api-token"], async |admin| {
-        admin.revoke_token(name).await
+        admin
+            .send(ops::RevokeToken {
+                name: name.to_owned(),
+            })
+            .await
     })
     .await
 }
@@ -146,16 +181,18 @@ async fn remove_member(site: &mut Site, node: NodeId) -> Result<()> {
     if node.is_multiple_of(2) {
         site.harness.node_mut(node)?.kill()?;
     }
-    let ask = MemberAsk {
-        node,
-        action: MemberAction::Remove,
-        force: None,
-        wait: Duration::from_secs(20),
+    let request = ops::RemoveMember {
+        id: node,
+        revoke: false,
+        options: waiting(Duration::from_secs(20)),
     };
     retry("the member is removed", async || {
         let mut admin = site.admin(WITNESS)?;
-        let answer = admin.change_member(&ask).await;
-        ensure!(admin.membership().await?.removed.contains(&node), "{answer:?}");
+        let answer = admin.send(request.clone()).await;
+        ensure!(
+            admin.send(ops::Membership).await?.removed.contains(&node),
+            "{answer:?}"
+        );
         Ok(())
     })
     .await?;
@@ -182,7 +219,11 @@ async fn add_and_delete_state(site: &mut Site, name: &str) -> Result<()> {
     stop_majority(site).await?;
     site.pause().await?;
     change(site, &["state-unknown"], async |admin| {
-        admin.delete_state(name).await
+        admin
+            .send(ops::DeleteState {
+                name: name.to_owned(),
+            })
+            .await
     })
     .await?;
     // The manual leaves these to the operator.

@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
+use rivven_admin::internal::ops;
 use rivven_cluster::NodeId;
 use rivven_node::harness::STOP_GRACE;
 use xtask_support::usage;
@@ -32,7 +33,7 @@ pub(super) async fn holdings(site: &Site, label: &str) -> Result<Count> {
             let files = count_files(site.data_dir(node)?, |_| false, &mut count)?;
             let series = count_series(&text(site, node, "/metrics").await?, &mut count)?;
             let keys = text(site, node, "/v1/kv?prefix=&limit=1000").await?;
-            let members = site.admin(node)?.members().await?.members;
+            let members = site.admin(node)?.send(ops::Members::default()).await?.members;
             count.raise(Figure::GossipMembers, members.len() as u64);
             let list = site.harness.dir().join(format!("{label}-node-{node}.txt"));
             fs::write(list, format!("{files}\n{series}\n{keys}\n"))?;
@@ -55,7 +56,7 @@ pub(super) async fn costs(site: &mut Site) -> Result<Count> {
         serde_json::from_str(&site.clients(&format!("time {}", words.join(" "))).await?)?;
     count.raise(Figure::PutCpu, put);
     count.raise(Figure::AppendCpu, append);
-    let status = async || Ok(site.admin(WITNESS)?.health().await?);
+    let status = async || Ok(site.admin(WITNESS)?.send(ops::Health).await?);
     let status = retry("`status` is timed", async || cpu_us_of(&pids, 1, &status).await);
     count.raise(Figure::StatusCpu, status.await?);
     site.harness
@@ -121,7 +122,7 @@ async fn count_replicated(site: &Site, count: &mut Count) -> Result<()> {
     count.raise(Figure::StaleRows, stale_rows as u64);
     // The history of keys has its own limit, and would hide what else stays in a backup.
     site.request(COMPACT_FILE).await?;
-    let mut backup = admin.snapshot().await?;
+    let mut backup = admin.snapshot(ops::Snapshot::default()).await?;
     while let Some(piece) = backup.next().await? {
         count.add(Figure::BackupBytes, piece.len() as u64);
     }

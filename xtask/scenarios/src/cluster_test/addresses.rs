@@ -60,7 +60,7 @@ pub(super) async fn recovered_elsewhere(context: &mut Context<'_>) -> anyhow::Re
     }
     context.harness.configure(recovered, |config| {
         config.raft.peers.clear();
-        config.founding.founders = None;
+        config.raft.founders = None;
         Ok(())
     })?;
     let mut recover = Command::new(context.harness.binary());
@@ -95,7 +95,7 @@ fn know_one_name(context: &Context<'_>, founders: Option<u32>) -> anyhow::Result
     for id in context.harness.ids() {
         context.harness.configure(id, |config| {
             config.raft.peers = vec![format!("{ONE_NAME}:9093").parse()?];
-            config.founding.founders = founders;
+            config.raft.founders = founders;
             Ok(())
         })?;
     }

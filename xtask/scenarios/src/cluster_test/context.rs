@@ -1,5 +1,6 @@
 //! State of a running scenario: the cluster, seeded random numbers, and the collected measurements.
 
+use rivven_admin::internal::{CreateTopicBody, Json, ops};
 use rivven_types::internal::SplitMix64;
 use std::{
     path::{Path, PathBuf},
@@ -8,7 +9,6 @@ use std::{
 };
 
 use anyhow::Context as _;
-use rivven_admin::CreateTopicBody;
 use rivven_cluster::NodeId;
 use rivven_node::{
     client::ReadLevel,
@@ -158,7 +158,7 @@ impl<'a> Context<'a> {
                 return Ok(());
             }
             let mut client = harness.client(leader).map_err(|e| e.to_string())?;
-            let asked = client.transfer_leader(node).await;
+            let asked = client.send(ops::TransferLeader { to: Some(node) }).await;
             Err(asked.map_or_else(|e| e.to_string(), |_| format!("node {leader} was asked")))
         })
         .await
@@ -171,8 +171,15 @@ impl<'a> Context<'a> {
             name: TOPIC.into(),
             partitions: PARTITIONS,
             replication_factor: Some(3),
+            ..Default::default()
         };
-        self.harness.node(asked)?.client().create_topic(&topic).await?;
+        self.harness
+            .node(asked)?
+            .client()
+            .send(ops::CreateTopic {
+                body: Json::new(&topic),
+            })
+            .await?;
         let partitions = usize::try_from(PARTITIONS)?;
         self.harness
             .wait_partition_leaders(asked, partitions, &[], STEP_LIMIT)

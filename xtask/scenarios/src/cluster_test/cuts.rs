@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use rivven_admin::internal::ops;
 use rivven_cluster::NodeId;
 use rivven_node::{client::ReadLevel, harness::until};
 use tokio::time::Instant;
@@ -72,7 +73,13 @@ pub(super) async fn packet_loss(context: &mut Context<'_>) -> anyhow::Result<()>
     while began.elapsed() < LOSSY {
         writes_go_on(&load).await?;
         for id in &ids {
-            let members = context.harness.node(*id)?.client().members().await?.members;
+            let members = context
+                .harness
+                .node(*id)?
+                .client()
+                .send(ops::Members::default())
+                .await?
+                .members;
             let dead = members.iter().find(|member| member.state == "dead");
             anyhow::ensure!(dead.is_none(), "node {id} takes {dead:?} for dead");
         }
@@ -85,7 +92,12 @@ pub(super) async fn packet_loss(context: &mut Context<'_>) -> anyhow::Result<()>
 /// Leader and leader epoch of each partition.
 async fn partition_leaders(context: &Context<'_>) -> anyhow::Result<Vec<(Option<NodeId>, u64)>> {
     let asked = context.harness.wait_leader(STEP_LIMIT).await?;
-    let partitions = context.harness.client(asked)?.assignments().await?.partitions;
+    let partitions = context
+        .harness
+        .client(asked)?
+        .send(ops::Assignments::default())
+        .await?
+        .partitions;
     let leaders = partitions.iter();
     Ok(leaders
         .map(|partition| (partition.leader, partition.leader_epoch))

@@ -13,11 +13,9 @@ use std::{
 };
 
 use anyhow::{Result, anyhow, ensure};
+use rivven_admin::internal::ops;
 use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig, NodeId};
-use rivven_node::{
-    client::{MemberAction, MemberAsk},
-    harness::until,
-};
+use rivven_node::harness::until;
 use tokio::time::sleep;
 
 use self::shop::{
@@ -25,6 +23,7 @@ use self::shop::{
     journal::{Entry, Journal, Tally},
     load::Load,
 };
+use super::members::waiting;
 use super::{
     context::{Context, STEP_LIMIT},
     output::say,
@@ -81,7 +80,12 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<()> {
     }
     drain(context, 1).await?;
     sleep(STEP_PAUSE).await;
-    context.harness.node(1)?.client().resume(1).await?;
+    context
+        .harness
+        .node(1)?
+        .client()
+        .send(ops::Resume { id: 1 })
+        .await?;
     context.install(PROGRAMS[1].0)?;
     for node in &ids {
         drain(context, *node).await?;
@@ -138,7 +142,12 @@ async fn restart(context: &mut Context<'_>, node: NodeId) -> Result<()> {
 
 async fn drain(context: &Context<'_>, node: NodeId) -> Result<()> {
     let mut client = context.harness.node(node)?.client().with_timeout(2 * STEP_LIMIT);
-    let drained = client.drain(node, STEP_LIMIT).await?;
+    let drained = client
+        .send(ops::Drain {
+            id: node,
+            wait_ms: STEP_LIMIT.as_millis().try_into().ok(),
+        })
+        .await?;
     ensure!(
         drained.safe_to_stop,
         "node {node} is not safe to stop: {:?}",
@@ -148,14 +157,13 @@ async fn drain(context: &Context<'_>, node: NodeId) -> Result<()> {
 }
 
 async fn remove(context: &mut Context<'_>, node: NodeId) -> Result<()> {
-    let ask = MemberAsk {
-        node,
-        action: MemberAction::Remove,
-        force: None,
-        wait: STEP_LIMIT,
+    let request = ops::RemoveMember {
+        id: node,
+        revoke: false,
+        options: waiting(STEP_LIMIT),
     };
     let client = context.harness.node(1)?.client();
-    client.with_timeout(2 * STEP_LIMIT).change_member(&ask).await?;
+    client.with_timeout(2 * STEP_LIMIT).send(request).await?;
     context.harness.node_mut(node)?.terminate(STEP_LIMIT).await?;
     sleep(STEP_PAUSE).await;
     Ok(())

@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use rivven_admin::{CreateTopicBody, NodeBody};
+use rivven_admin::internal::{CreateTopicBody, Json, NodeBody, ops};
 use rivven_cluster::NodeId;
 use rivven_node::harness::until;
 use tokio::time::Instant;
@@ -47,12 +47,15 @@ pub(super) async fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
             name: format!("up-to-{partitions}"),
             partitions: partitions - created,
             replication_factor: Some(3),
+            ..Default::default()
         };
         context
             .harness
             .node(leader)?
             .client()
-            .create_topic(&topic)
+            .send(ops::CreateTopic {
+                body: Json::new(&topic),
+            })
             .await?;
         created = partitions;
         for (fault, is_raft_leader) in losses.by_ref().take(rounds) {
@@ -105,7 +108,7 @@ async fn prepare_loss(
 ) -> anyhow::Result<NodeId> {
     let leader = context.harness.wait_leader(STEP_LIMIT).await?;
     let mut client = context.harness.client(leader)?;
-    let mut nodes = client.nodes().await?.nodes;
+    let mut nodes = client.send(ops::Nodes::default()).await?.nodes;
     nodes.sort_by_key(|node| Reverse(node.leaders));
     let [busiest, other, ..] = &nodes[..] else {
         anyhow::bail!("the scenario needs at least three nodes");
@@ -116,7 +119,7 @@ async fn prepare_loss(
         context.make_leader(next_leader).await?;
         settled(context, partitions).await?;
     }
-    let nodes = client.nodes().await?.nodes;
+    let nodes = client.send(ops::Nodes::default()).await?.nodes;
     let has_partitions = nodes.iter().any(|node| node.node_id == lost && node.leaders > 0);
     anyhow::ensure!(
         has_partitions,
@@ -136,7 +139,7 @@ async fn led_by_others(
     let what = format!("node {asked} knows new leaders of the partitions of node {lost}");
     let deadline = Instant::now() + FAIL_OVER_LIMIT;
     loop {
-        let nodes = client.nodes().await?.nodes;
+        let nodes = client.send(ops::Nodes::default()).await?.nodes;
         let led = |nodes: &[NodeBody]| {
             let others = nodes.iter().filter(|node| node.node_id != lost);
             others.map(|node| node.leaders).sum::<u32>()
@@ -156,7 +159,10 @@ async fn settled(context: &Context<'_>, partitions: u32) -> anyhow::Result<()> {
     let known = std::sync::Mutex::new((0, Instant::now()));
     until("the partition map is settled", STEP_LIMIT, || async {
         let mut client = client.renew(STEP_LIMIT);
-        let body = client.nodes().await.map_err(|error| error.to_string())?;
+        let body = client
+            .send(ops::Nodes::default())
+            .await
+            .map_err(|error| error.to_string())?;
         let mut known = known.lock().map_err(|error| error.to_string())?;
         if known.0 != body.generation {
             *known = (body.generation, Instant::now());

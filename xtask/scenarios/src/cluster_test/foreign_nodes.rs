@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use rivven_admin::internal::ops;
 use rivven_cluster::{ClusterId, NodeId};
 use rivven_node::harness::{NodeProcess, until};
 use rivven_transport::identity::{
@@ -64,7 +65,13 @@ async fn expect_refused(
     let ready = foreign.client().is_ready().await?;
     anyhow::ensure!(!ready, "{name} says it is ready");
     for id in context.harness.ids() {
-        let members = context.harness.node(id)?.client().members().await?.members;
+        let members = context
+            .harness
+            .node(id)?
+            .client()
+            .send(ops::Members::default())
+            .await?
+            .members;
         let known = members
             .iter()
             .any(|member| member.node_id == node_id && member.state == "alive");

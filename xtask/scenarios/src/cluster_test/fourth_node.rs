@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use futures_util::future::try_join_all;
-use rivven_admin::{CreateTopicBody, ProgressBody};
+use rivven_admin::internal::{ConfigureBody, CreateTopicBody, Json, RebalanceBody, ops};
 use rivven_cluster::{Client, ClientConfig, NodeId};
 use rivven_log::{LogClient, PartitionLog};
 use rivven_node::harness::until;
@@ -71,8 +71,13 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<()> {
             name: name.into(),
             partitions: PARTITIONS,
             replication_factor: Some(3),
+            ..Default::default()
         };
-        admin.create_topic(&topic).await?;
+        admin
+            .send(ops::CreateTopic {
+                body: Json::new(&topic),
+            })
+            .await?;
     }
     let stop = Stop::default();
     let writers = start_writers(context, Arc::clone(&stop.0)).await?;
@@ -85,7 +90,11 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<()> {
         .harness
         .client(1)?
         .with_timeout(STEP_LIMIT)
-        .configure([("copy-bytes-per-second".into(), Some(RATE.into()))].into())
+        .send(ops::Configure {
+            body: Json::new(&ConfigureBody {
+                settings: [("copy-bytes-per-second".into(), Some(RATE.into()))].into(),
+            }),
+        })
         .await?;
 
     let measured_from = Instant::now();
@@ -96,7 +105,7 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<()> {
         .harness
         .client(1)?
         .with_timeout(STEP_LIMIT)
-        .start_rebalance("")
+        .send(ops::StartRebalance::default())
         .await?;
     context.floor("copies", plan.replica_moves.try_into()?, TOPICS.len())?;
     settled_sizes(context).await?;
@@ -221,7 +230,7 @@ async fn settled_sizes(context: &Context<'_>) -> Result<Vec<u64>> {
             .text("/v1/rebalance")
             .await
             .map_err(|error| error.to_string())?;
-        let ProgressBody { rebalance, nodes, .. } = serde_json::from_str(&text).map_err(|_| text.clone())?;
+        let RebalanceBody { rebalance, nodes, .. } = serde_json::from_str(&text).map_err(|_| text.clone())?;
         let is_settled =
             rebalance.is_none() && nodes.len() == 4 && nodes.iter().all(|node| node.replicas_left == 0);
         is_settled

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use rivven_admin::internal::ops;
 use rivven_cluster::NodeId;
 use rivven_node::harness::{Harness, HarnessOptions};
 use rivven_transport::fuzzing::begin_handshake;
@@ -116,7 +117,7 @@ async fn measure(
             .node(HELD)?
             .client()
             .with_timeout(REQUEST_TIMEOUT)
-            .status()
+            .send(ops::Status)
             .await?;
         context.facts.time(status, began.elapsed());
     }

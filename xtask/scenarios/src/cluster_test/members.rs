@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use rivven_admin::{MembershipBody, MembershipMemberBody};
+use rivven_admin::internal::{ChangeOptions, MembershipBody, MembershipMemberBody, ops};
 use rivven_cluster::NodeId;
 use rivven_node::{
-    client::{MemberAction, MemberAsk},
+    client::AdminClient,
     harness::{Load, until},
 };
 use tokio::time::Instant;
@@ -60,7 +60,7 @@ async fn join(context: &mut Context<'_>, load: &Load) -> anyhow::Result<usize> {
 async fn remove_leader(context: &mut Context<'_>, load: &Load) -> anyhow::Result<()> {
     let leader = context.harness.wait_leader(STEP_LIMIT).await?;
     let began = Instant::now();
-    change(context, leader, MemberAction::Remove).await?;
+    remove(context, leader).await?;
     let gone = |view: &MembershipBody| {
         let member = view.members.iter().any(|member| member.node_id == leader);
         !member && view.removed.contains(&leader)
@@ -86,7 +86,7 @@ async fn replace_disk(context: &mut Context<'_>, load: &Load) -> anyhow::Result<
     context.problem(lost, "instance-differs").await?;
     writes_go_on(load).await?;
     let began = Instant::now();
-    change(context, lost, MemberAction::Replace).await?;
+    replace(context, lost).await?;
     context.harness.wait_ready(&[lost], STEP_LIMIT).await?;
     // The node is a voter again, or a standby if its vote would make the number of voters even.
     let takes_part = |view: &MembershipBody| {
@@ -100,8 +100,36 @@ async fn replace_disk(context: &mut Context<'_>, load: &Load) -> anyhow::Result<
     writes_go_on(load).await
 }
 
-/// Requests a change from another node that is ready, as the command line does.
-pub(super) async fn change(context: &Context<'_>, node: NodeId, action: MemberAction) -> anyhow::Result<()> {
+async fn remove(context: &Context<'_>, id: NodeId) -> anyhow::Result<()> {
+    let request = ops::RemoveMember {
+        id,
+        revoke: false,
+        options: waiting(STEP_LIMIT),
+    };
+    client_beside(context, id).await?.send(request).await?;
+    Ok(())
+}
+
+/// Gives up the data directory of a node.
+pub(super) async fn replace(context: &Context<'_>, id: NodeId) -> anyhow::Result<()> {
+    let request = ops::ReplaceMember {
+        id,
+        options: waiting(STEP_LIMIT),
+    };
+    client_beside(context, id).await?.send(request).await?;
+    Ok(())
+}
+
+/// Options of a change of the members whose end the asked node awaits for `time`.
+pub(crate) fn waiting(time: Duration) -> ChangeOptions {
+    ChangeOptions {
+        wait_ms: time.as_millis().try_into().ok(),
+        ..ChangeOptions::default()
+    }
+}
+
+/// Client of a ready node other than `node`, from which the command line would request a change.
+async fn client_beside(context: &Context<'_>, node: NodeId) -> anyhow::Result<AdminClient> {
     let harness = &context.harness;
     let asked = until("another node is ready", STEP_LIMIT, || async move {
         for other in harness.running().into_iter().filter(|other| *other != node) {
@@ -112,15 +140,7 @@ pub(super) async fn change(context: &Context<'_>, node: NodeId, action: MemberAc
         Err("none is".to_owned())
     })
     .await?;
-    let ask = MemberAsk {
-        node,
-        action,
-        force: None,
-        wait: STEP_LIMIT,
-    };
-    let client = harness.node(asked)?.client();
-    client.with_timeout(ANSWER_LIMIT).change_member(&ask).await?;
-    Ok(())
+    Ok(harness.node(asked)?.client().with_timeout(ANSWER_LIMIT))
 }
 
 /// Waits until the membership fulfils `is`.
@@ -135,7 +155,7 @@ async fn membership(
         let mut last = String::from("no node answered");
         for id in harness.running() {
             let client = harness.client(id);
-            match client.map_err(|e| e.to_string())?.membership().await {
+            match client.map_err(|e| e.to_string())?.send(ops::Membership).await {
                 Ok(view) if is(&view) => return Ok(view),
                 Ok(view) => last = format!("{view:?}"),
                 Err(error) => last = error.to_string(),

@@ -15,7 +15,7 @@ pub mod hosts;
 mod idle_strangers;
 mod kafka;
 mod kill_leader;
-mod members;
+pub(crate) mod members;
 mod monitoring;
 mod nemesis;
 mod output;
@@ -225,12 +225,12 @@ async fn run(
 ) -> Report {
     let began = Instant::now();
     let mut facts = Facts::default();
-    let first = match scenario.earlier_release() {
-        Some(commit) => program::build_commit(root, commit, "rivven-node", &[]),
-        None if scenario == Scenario::KafkaClients => {
-            program::build_with_feature(root, kafka::PROGRAM, args.release.then_some("sweep"))
-        }
-        None => Ok(binary.to_owned()),
+    let first = if scenario.starts_with_previous_release() {
+        program::build_commit(root, upgrade::PREVIOUS_RELEASE, "rivven-node", &[])
+    } else if scenario == Scenario::KafkaClients {
+        program::build_with_feature(root, kafka::PROGRAM, args.release.then_some("sweep"))
+    } else {
+        Ok(binary.to_owned())
     };
     let prepared = first.and_then(|first| {
         let mut options = HarnessOptions::new(first);

@@ -111,14 +111,10 @@ pub(super) enum Scenario {
     FourthNode,
     /// nodes of the previous release restart one by one with this one, and back, under load: no write fails
     Upgrade,
-    /// the same with nodes of commit 210dbfa
-    UpgradeFromWire1,
     /// `nemesis`, while every second node runs the previous release
     MixedNemesis,
-    /// like `upgrade` from commit 1f99e114, while clients of both releases produce and consume: no record is lost, doubled or held up
+    /// like `upgrade`, while clients of both releases produce and consume: no record is lost, doubled or held up
     UpgradeRecords,
-    /// all nodes of commit 44a43d7 stop and start with this release: no acknowledged write is lost
-    UpgradeFromWire0,
     /// two hours on one cluster with the shipped program and every service: the nemesis, deploys, rollbacks to the previous
     /// release, scheduled backups and a restore. All is linearizable, no record is lost, and nothing grows
     Soak,
@@ -139,7 +135,7 @@ impl Scenario {
     /// Returns `false` if the scenario runs only when it is named, because it builds or needs further programs, or
     /// takes long.
     pub(super) const fn runs_by_default(self) -> bool {
-        self.earlier_release().is_none()
+        !self.starts_with_previous_release()
             && !matches!(
                 self,
                 Self::Nemesis
@@ -185,15 +181,12 @@ impl Scenario {
         }
     }
 
-    /// Commit of the release with which the scenario starts.
-    pub(super) const fn earlier_release(self) -> Option<&'static str> {
-        match self {
-            Self::Upgrade | Self::MixedNemesis | Self::Soak => Some(upgrade::PREVIOUS_RELEASE),
-            Self::UpgradeRecords => Some(upgrade::FIRST_WITH_RECORDS),
-            Self::UpgradeFromWire1 => Some(upgrade::WIRE_VERSION_1),
-            Self::UpgradeFromWire0 => Some(upgrade::WIRE_VERSION_0),
-            _ => None,
-        }
+    /// Whether the nodes start with the program of the previous release.
+    pub(super) const fn starts_with_previous_release(self) -> bool {
+        matches!(
+            self,
+            Self::Upgrade | Self::UpgradeRecords | Self::MixedNemesis | Self::Soak
+        )
     }
 
     /// Part of the machine's `capability` that the scenario uses.
@@ -209,7 +202,7 @@ impl Scenario {
     pub(super) const fn needs(self) -> Capability {
         use Scenario::{
             FailedDisk, IdleStrangers, KillLeader, Members, Pods, PowerCut, RestartAll, RollingRestart,
-            Smoke, Stranger, Suspended, Upgrade, UpgradeFromWire0, UpgradeFromWire1,
+            Smoke, Stranger, Suspended, Upgrade,
         };
         if matches!(
             self,
@@ -245,8 +238,6 @@ impl Scenario {
                 | Members
                 | Suspended
                 | Upgrade
-                | UpgradeFromWire0
-                | UpgradeFromWire1
                 | Self::Deploy
         ) {
             Capability::Loopback
@@ -299,10 +290,9 @@ impl Scenario {
             Self::KafkaClients => kafka::run(context).await,
             Self::FourthNode => fourth_node::run(context).await,
             Self::Monitoring => monitoring::run(context).await,
-            Self::Upgrade | Self::UpgradeFromWire1 => upgrade::rolling(context).await,
+            Self::Upgrade => upgrade::rolling(context).await,
             Self::MixedNemesis => upgrade::mixed_nemesis(context).await,
             Self::UpgradeRecords => upgrade::records::run(context).await,
-            Self::UpgradeFromWire0 => upgrade::from_wire_version_0(context).await,
             Self::Soak => Box::pin(nemesis::soak::run(context)).await,
         }
     }

@@ -1,6 +1,7 @@
 //! Scenario that forms a cluster and uses its main functions.
 
 use bytes::Bytes;
+use rivven_admin::internal::ops;
 use rivven_node::{client::ReadLevel, harness::until};
 
 use super::context::{Context, PARTITIONS, STEP_LIMIT};
@@ -60,10 +61,15 @@ async fn agree_on_assignments(context: &mut Context<'_>) -> anyhow::Result<()> {
         let mut seen = Vec::new();
         for id in harness.ids() {
             let mut client = harness.client(id).map_err(|e| e.to_string())?;
-            seen.push(client.assignments().await.map_err(|e| e.to_string())?);
+            seen.push(
+                client
+                    .send(ops::Assignments::default())
+                    .await
+                    .map_err(|e| e.to_string())?,
+            );
         }
         let generations: Vec<u64> = seen.iter().map(|assignments| assignments.generation).collect();
-        let alike = seen.windows(2).all(|pair| pair.first() == pair.last());
+        let alike = seen.array_windows().all(|[one, other]| one == other);
         seen.pop()
             .filter(|_| alike)
             .ok_or_else(|| format!("they are at generations {generations:?}"))
@@ -93,7 +99,11 @@ async fn see_each_other(context: &mut Context<'_>) -> anyhow::Result<()> {
     until("every node sees every other alive", STEP_LIMIT, || async {
         for id in harness.ids() {
             let mut client = harness.client(id).map_err(|e| e.to_string())?;
-            let members = client.members().await.map_err(|e| e.to_string())?.members;
+            let members = client
+                .send(ops::Members::default())
+                .await
+                .map_err(|e| e.to_string())?
+                .members;
             let alive = members.iter().filter(|member| member.state == "alive").count();
             if alive != expected {
                 return Err(format!("node {id} sees {alive} of {expected}"));

@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use rivven_admin::internal::ops;
 use rivven_node::client::AdminClient;
 use xtask_support::usage;
 
@@ -87,18 +88,30 @@ pub(crate) fn count_series<'a>(scrape: &'a str, count: &mut Count) -> Vec<&'a st
 
 /// Counts the entries of the lists that the cluster replicates.
 pub(crate) async fn count_lists(admin: &mut AdminClient, count: &mut Count) -> Result<()> {
-    let quotas = admin.quotas().await?;
+    let quotas = admin.send(ops::Quotas::default()).await?;
     count.raise(Figure::Keys, quotas.total.keys);
     count.raise(Figure::Leases, quotas.total.leases + quotas.total.sessions);
-    let certificates = admin.certificates().await?;
+    let certificates = admin.send(ops::Certificates::default()).await?;
     let lengths = [
         (Figure::Clients, quotas.clients.len()),
         (Figure::Certificates, certificates.certificates.len()),
         (Figure::Revocations, certificates.revocations.len()),
-        (Figure::ApiTokens, admin.tokens().await?.tokens.len()),
-        (Figure::JoinTokens, admin.join_tokens().await?.tokens.len()),
-        (Figure::Nodes, admin.nodes().await?.nodes.len()),
-        (Figure::RemovedIds, admin.membership().await?.removed.len()),
+        (
+            Figure::ApiTokens,
+            admin.send(ops::Tokens::default()).await?.tokens.len(),
+        ),
+        (
+            Figure::JoinTokens,
+            admin.send(ops::JoinTokens::default()).await?.tokens.len(),
+        ),
+        (
+            Figure::Nodes,
+            admin.send(ops::Nodes::default()).await?.nodes.len(),
+        ),
+        (
+            Figure::RemovedIds,
+            admin.send(ops::Membership).await?.removed.len(),
+        ),
     ];
     for (figure, length) in lengths {
         count.raise(figure, length as u64);

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use rivven_admin::CreateTokenBody;
+use rivven_admin::internal::{CreateTokenBody, Json, ops};
 use rivven_node::harness::Harness;
 use tokio::time::{Instant, sleep};
 
@@ -63,10 +63,24 @@ async fn create_token(harness: &Harness) -> Result<String> {
         write: vec!["report".into(), "rivven/elections/reporter@".into()],
         ..CreateTokenBody::default()
     };
-    let token = harness.node(1)?.client().create_token(&grants).await?.token;
+    let token = harness
+        .node(1)?
+        .client()
+        .send(ops::CreateToken {
+            body: Json::new(&grants),
+        })
+        .await?
+        .token;
     let deadline = Instant::now() + LIMIT;
     for id in harness.ids() {
-        while harness.node(id)?.client().tokens().await?.tokens.is_empty() {
+        while harness
+            .node(id)?
+            .client()
+            .send(ops::Tokens::default())
+            .await?
+            .tokens
+            .is_empty()
+        {
             ensure!(Instant::now() < deadline, "node {id} lacks the token");
             sleep(Duration::from_millis(50)).await;
         }

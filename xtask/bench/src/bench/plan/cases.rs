@@ -3,7 +3,7 @@
 use std::hint::black_box;
 
 use anyhow::Result;
-use rivven_partition::{PlanOptions, plan, plan_with};
+use rivven_partition::{PlanOptions, Usage, plan};
 
 use super::{
     timing::{least, millis},
@@ -121,20 +121,16 @@ fn one(case: &Case, mut world: World, passes: u32, report: &mut Report) -> Resul
         }
     }
     let options = PlanOptions::default();
-    let made = plan(&world.state, &world.members, &options)?;
+    let no_sizes = Usage::default();
+    let made = plan(&world.state, &world.members, &options, &no_sizes)?;
     let time = least(passes, || {
-        drop(black_box(plan(&world.state, &world.members, &options)))
+        drop(black_box(plan(&world.state, &world.members, &options, &no_sizes)))
     });
     let summary = made.summary();
     report.add(case.name, "plan", millis(time), &[]);
     let usage = world.usage();
     let time = least(passes, || {
-        drop(black_box(plan_with(
-            &world.state,
-            &world.members,
-            &options,
-            &usage,
-        )))
+        drop(black_box(plan(&world.state, &world.members, &options, &usage)))
     });
     report.add(case.name, "plan with sizes", millis(time), &[]);
     let bound = [("lower bound", summary.lower_bound as f64)];

@@ -37,7 +37,14 @@ impl World {
         let empty = world.clone();
         world.create(&assignment)?;
         // The random assignment is not balanced, so the planner's result becomes the initial one.
-        for planned in plan(&world.state, &world.members, &PlanOptions::default())?.moves() {
+        for planned in plan(
+            &world.state,
+            &world.members,
+            &PlanOptions::default(),
+            &Usage::default(),
+        )?
+        .moves()
+        {
             let at = usize::try_from(planned.topic.0)? * PARTITIONS + planned.partition as usize;
             if let Some(set) = assignment.get_mut(at) {
                 *set = planned.target;

@@ -113,7 +113,7 @@ async fn run(args: &NodeArgs) -> Result<()> {
     let told = node.clone();
     router.register::<AskStats, _, _>(move |_, ()| {
         let stats = Stats {
-            syncs: counted(&recorder.render(), "raft_log_commit_seconds_count"),
+            syncs: counted(&recorder.render(), "rivven_raft_log_commit_seconds_count"),
             applied: told.status().applied_index.unwrap_or(0),
         };
         async move { Ok(stats) }

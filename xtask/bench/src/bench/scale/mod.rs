@@ -68,7 +68,7 @@ pub(crate) struct Args {
     /// Default: both builds get the clients of this program.
     #[arg(long, value_name = "FILE", requires = "beside")]
     beside_xtask: Option<PathBuf>,
-    /// Carrier of our clients: tcp, or quic, which programs of earlier releases need.
+    /// Carrier of our clients: tcp or quic.
     #[arg(long, value_name = "NAME", default_value = "tcp")]
     carrier: rivven_transport::Carrier,
     /// Measure neither etcd nor ZooKeeper.

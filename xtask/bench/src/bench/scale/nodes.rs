@@ -100,9 +100,8 @@ impl Nodes {
     fn launch(&mut self, id: NodeId) -> Result<()> {
         self.harness.configure(id, |config| {
             config.profile = self.profile;
-            // Earlier releases do not know this setting.
             config.tcp_clients = (self.carrier == Carrier::Tcp).then_some(true);
-            config.founding.founders = Some(FOUNDERS);
+            config.raft.founders = Some(FOUNDERS);
             config.raft.election_timeout_min_ms = None;
             config.raft.election_timeout_max_ms = None;
             config.gossip.protocol_period_ms = None;

@@ -4,7 +4,7 @@ use std::{io, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::try_join_all;
-use rivven_admin::{ChangeTopicBody, CreateTopicBody};
+use rivven_admin::internal::{ChangeTopicBody, CreateTopicBody, Json, ops};
 use rivven_cluster::{Client, NodeId, Profile, topics::LeaderWatch};
 use rivven_node::client::AdminClient;
 use tokio::{
@@ -46,7 +46,12 @@ pub(super) async fn leader_change(trial: &mut Trial<'_>) -> Result<()> {
         ..ChangeTopicBody::default()
     };
     let mut admin = admin(&nodes).await?;
-    admin.change_topic("watched", &change).await?;
+    admin
+        .send(ops::ChangeTopic {
+            name: "watched".to_owned(),
+            body: Json::new(&change),
+        })
+        .await?;
     settled(&nodes, trial.size, 0).await?;
 
     let host = network.add_host("watcher")?;
@@ -60,9 +65,14 @@ pub(super) async fn leader_change(trial: &mut Trial<'_>) -> Result<()> {
     sleep(trial.setup.settle).await;
     let received = || host.inside(|| usage::received("eth0").ok_or_else(|| io::Error::other("no counters")));
     let (packets, bytes) = received()?;
-    let drain = trial
-        .tasks
-        .spawn(async move { admin.drain(NEWCOMER, Duration::ZERO).await });
+    let drain = trial.tasks.spawn(async move {
+        admin
+            .send(ops::Drain {
+                id: NEWCOMER,
+                wait_ms: None,
+            })
+            .await
+    });
     let moved = async {
         while !watch
             .current()
@@ -155,7 +165,7 @@ async fn led_by_others(nodes: &Nodes, asked: NodeId, lost: NodeId, partitions: u
     let began = Instant::now();
     loop {
         let others = client
-            .nodes()
+            .send(ops::Nodes::default())
             .await?
             .nodes
             .into_iter()
@@ -174,7 +184,7 @@ async fn settled(nodes: &Nodes, partitions: u32, least: u32) -> Result<()> {
     let began = Instant::now();
     let mut generation = None;
     loop {
-        let body = client.nodes().await?;
+        let body = client.send(ops::Nodes::default()).await?;
         let leaders: Vec<_> = body.nodes.iter().map(|node| node.leaders).collect();
         let active = body
             .nodes
@@ -197,8 +207,14 @@ async fn create_topic(nodes: &Nodes, name: &str, partitions: u32) -> Result<()> 
         name: name.to_owned(),
         partitions,
         replication_factor: Some(3),
+        ..Default::default()
     };
-    admin(nodes).await?.create_topic(&topic).await?;
+    admin(nodes)
+        .await?
+        .send(ops::CreateTopic {
+            body: Json::new(&topic),
+        })
+        .await?;
     Ok(())
 }
 

@@ -7,6 +7,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::try_join_all;
+use rivven_admin::internal::ops;
 use rivven_cluster::HealthState;
 use rivven_node::harness::until;
 use rivven_transport::TaskGroup;
@@ -113,7 +114,7 @@ impl Servers {
         ensure!(self.leader().await? == leader, "the leader has changed");
         if let Self::Nodes(nodes) = self {
             let mut admin = nodes.harness.node(leader)?.client().with_timeout(STEP_LIMIT);
-            let health = admin.health().await?;
+            let health = admin.send(ops::Health).await?;
             ensure!(
                 health.state == HealthState::Healthy,
                 "not healthy: {}",

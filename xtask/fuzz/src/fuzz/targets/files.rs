@@ -67,7 +67,7 @@ impl Files {
         Ok(Self {
             files: golden::files(golden::BACKUPS, |path| path.starts_with("saved-records/"))?,
             read: |dir| {
-                let damage = rivven_backup::verify(&dir.join("saved-records"), &Progress::default());
+                let damage = rivven_backup::verify(&dir.join("saved-records"), None, &Progress::default());
                 damage.is_ok_and(|damage| damage.is_empty())
             },
         })

@@ -9,7 +9,7 @@ mod history;
 use std::{collections::BTreeMap, fs::File, ops::Range, time::Duration};
 
 use anyhow::{Context as _, Result};
-use rivven_admin::{CreateTopicBody, PartitionBody};
+use rivven_admin::internal::{ConfigureBody, CreateTopicBody, Json, PartitionBody, ops};
 use rivven_cluster::{NodeId, PeerAddr};
 use rivven_node::{client::ReadLevel, harness::until};
 use tokio::time::sleep;
@@ -63,13 +63,24 @@ async fn start(context: &mut Context<'_>) -> Result<Clients> {
     // A node that has returned soon leads again, so that the next fault finds leaders there.
     let settings = [("min-in-sync-replicas", "2"), ("leader-return-hold-ms", "1000")];
     let settings = settings.map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
-    admin.configure(BTreeMap::from(settings)).await?;
+    admin
+        .send(ops::Configure {
+            body: Json::new(&ConfigureBody {
+                settings: BTreeMap::from(settings),
+            }),
+        })
+        .await?;
     let topic = CreateTopicBody {
         name: TOPIC.into(),
         partitions: u32::try_from(KEYS.len())?,
         replication_factor: Some(REPLICAS),
+        ..Default::default()
     };
-    admin.create_topic(&topic).await?;
+    admin
+        .send(ops::CreateTopic {
+            body: Json::new(&topic),
+        })
+        .await?;
     let host = context.network()?.add_host("clients")?;
     let transcript = File::create(context.harness.dir().join("clients.txt"))?;
     let mut clients = Clients::start(programs, host, brokers, transcript)?;
@@ -159,8 +170,14 @@ impl Run<'_, '_> {
             STEP_LIMIT,
             || async move {
                 let mut admin = harness.client(id).map_err(|error| error.to_string())?;
-                let started = admin.start_rebalance("").await.map(drop);
-                let all = admin.topic(TOPIC).await.map_err(|error| error.to_string())?;
+                let started = admin.send(ops::StartRebalance::default()).await.map(drop);
+                let all = admin
+                    .send(ops::Topic {
+                        name: TOPIC.to_owned(),
+                        ..Default::default()
+                    })
+                    .await
+                    .map_err(|error| error.to_string())?;
                 let has_begun = all
                     .partitions
                     .iter()
@@ -179,7 +196,16 @@ impl Run<'_, '_> {
         self.begin(&format!("killing node {victim}, so that node {id} leads"))?;
         self.context.harness.node_mut(victim)?.kill()?;
         self.flow("leader killed for the new node").await?;
-        let all = self.context.harness.client(id)?.topic(TOPIC).await?.partitions;
+        let all = self
+            .context
+            .harness
+            .client(id)?
+            .send(ops::Topic {
+                name: TOPIC.to_owned(),
+                ..Default::default()
+            })
+            .await?
+            .partitions;
         let led = all.iter().filter(|each| each.leader == Some(id)).count();
         self.context.floor("partitions led by the new node", led, 1)
     }
@@ -290,7 +316,10 @@ impl Run<'_, '_> {
                 sleep(Duration::from_millis(100)).await;
                 let mut admin = harness.client(asked).map_err(|error| error.to_string())?;
                 let all = admin
-                    .topic(TOPIC)
+                    .send(ops::Topic {
+                        name: TOPIC.to_owned(),
+                        ..Default::default()
+                    })
                     .await
                     .map_err(|error| error.to_string())?
                     .partitions;

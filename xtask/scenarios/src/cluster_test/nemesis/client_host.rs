@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::Result;
-use rivven_admin::CreateTokenBody;
+use rivven_admin::internal::{CreateTokenBody, Json, ops};
 use rivven_cluster::{Client, ClientConfig};
 
 use super::balancer::NODE_PORT;
@@ -33,7 +33,14 @@ impl ClientHost {
             role: "client".into(),
             ..CreateTokenBody::default()
         };
-        let created = context.harness.node(1)?.client().create_token(&request).await?;
+        let created = context
+            .harness
+            .node(1)?
+            .client()
+            .send(ops::CreateToken {
+                body: Json::new(&request),
+            })
+            .await?;
         let mut addresses = Vec::new();
         for node in context.harness.ids() {
             addresses.push(format!("node-{node}:{NODE_PORT}").parse()?);

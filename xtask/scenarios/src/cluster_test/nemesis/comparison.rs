@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use nix::sys::signal::Signal;
+use rivven_admin::internal::ops;
 use rivven_cluster::{NodeId, keys::MAX_VALUE_BYTES};
 use tokio::time::{Instant, sleep, timeout};
 use xtask_support::program::in_path;
@@ -181,7 +182,7 @@ async fn common_leader(context: &Context<'_>, etcd: &Etcd) -> anyhow::Result<Vec
             .harness
             .node(leader)?
             .client()
-            .transfer_leader(leader)
+            .send(ops::TransferLeader { to: Some(leader) })
             .await?;
         healed(context).await?;
     }

@@ -4,7 +4,6 @@ use std::{fs, path::PathBuf};
 
 use anyhow::Context as _;
 use rivven_cluster::NodeId;
-use rivven_node::client::MemberAction;
 
 use crate::cluster_test::{
     context::Context,
@@ -199,7 +198,7 @@ impl Injected {
             ),
             Fault::LostDisk => {
                 context.problem(node, "instance-differs").await?;
-                members::change(context, node, MemberAction::Replace).await?;
+                members::replace(context, node).await?;
             }
             _ => self.heal_host(context)?,
         }

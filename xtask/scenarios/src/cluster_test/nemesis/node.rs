@@ -19,7 +19,7 @@ use tokio::{
     net::TcpListener,
     signal::unix::{SignalKind, signal},
 };
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::{filter::Targets, layer::SubscriberExt as _, util::SubscriberInitExt as _};
 
 use super::{carts, every_service, exactly_once, states::releases::Release};
 use crate::cluster_test::deploy;
@@ -65,10 +65,10 @@ pub fn main_with(
     metrics: Option<MetricsRecorder>,
     start: impl AsyncFnOnce(ClusterConfig, &Path) -> Result<Cluster>,
 ) -> Result<()> {
-    let filter = EnvFilter::try_from_env("RIVVEN_LOG").unwrap_or_else(|_| "info,openraft=error".into());
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_ansi(false)
+    let filter = std::env::var("RIVVEN_LOG").unwrap_or_else(|_| "info,openraft=error".into());
+    tracing_subscriber::registry()
+        .with(tracing_subscriber::fmt::layer().with_ansi(false))
+        .with(filter.parse::<Targets>()?)
         .init();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)

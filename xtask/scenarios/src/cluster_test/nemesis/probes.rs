@@ -7,6 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _, future::select_ok, stream::FuturesUnordered};
+use rivven_admin::internal::ops;
 use rivven_cluster::{ClusterHealth, NodeId};
 use rivven_node::{
     client::{AdminClient, ReadLevel},
@@ -69,7 +70,11 @@ impl Probes<'_> {
             .get("probe", ReadLevel::Linearizable)
             .await
             .map_err(failed)?;
-        let partitions = client.assignments().await.map_err(failed)?.partitions;
+        let partitions = client
+            .send(ops::Assignments::default())
+            .await
+            .map_err(failed)?
+            .partitions;
         let leaders = partitions
             .iter()
             .filter_map(|partition| Some((partition.partition, partition.leader?)));
@@ -78,7 +83,7 @@ impl Probes<'_> {
 
     /// Verdict of `rivven-node status` on `node`.
     pub(super) async fn verdict(&self, node: NodeId) -> Attempt<ClusterHealth> {
-        let health = self.client(node)?.health().await;
+        let health = self.client(node)?.send(ops::Health).await;
         health.map_err(|error| format!("node {node}: {error}"))
     }
 }

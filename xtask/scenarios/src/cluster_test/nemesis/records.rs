@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::{join, join_all};
+use rivven_admin::internal::{Json, ops};
 use rivven_cluster::{Client, Outcome};
 use rivven_consumer::{ConsumeError, Consumer, ConsumerOptions};
 use rivven_group::GroupError;
@@ -53,7 +54,7 @@ struct Group<'a> {
     consumed: BTreeMap<Place, u64>,
 }
 
-pub(super) fn enable(context: &mut Context<'_>) -> Result<()> {
+pub(in crate::cluster_test) fn enable(context: &mut Context<'_>) -> Result<()> {
     context.harness.ids().into_iter().try_for_each(|node| {
         context.harness.configure(node, |config| {
             config.records.enabled = Some(true);
@@ -65,7 +66,7 @@ pub(super) fn enable(context: &mut Context<'_>) -> Result<()> {
 /// Gives every node a replica, and requires a majority of them, so that any minority may fail.
 pub(in crate::cluster_test) async fn require_majority(context: &Context<'_>) -> Result<()> {
     let nodes = context.harness.ids().len();
-    let mut change = rivven_admin::ChangeTopicBody {
+    let mut change = rivven_admin::internal::ChangeTopicBody {
         replication_factor: Some(nodes.try_into()?),
         ..Default::default()
     };
@@ -76,7 +77,10 @@ pub(in crate::cluster_test) async fn require_majority(context: &Context<'_>) -> 
         .harness
         .node(1)?
         .client()
-        .change_topic(TOPIC, &change)
+        .send(ops::ChangeTopic {
+            name: TOPIC.to_owned(),
+            body: Json::new(&change),
+        })
         .await?;
     Ok(())
 }

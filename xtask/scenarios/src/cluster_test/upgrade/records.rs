@@ -1,6 +1,4 @@
 //! Rolling upgrade while clients of both releases produce and consume.
-//!
-//! `rivven-node` of release 0.1.2 stores no records, so its Kafka front stands in for it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,24 +10,17 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
 use rivven_cluster::NodeId;
 use rivven_node::harness::{Machine as _, STOP_GRACE, until};
 use tokio::time::{Instant, sleep};
-use xtask_support::program;
 
-use super::FIRST_WITH_RECORDS;
+use super::finalize;
 use crate::cluster_test::{
     client::Shell,
     context::{Context, PARTITIONS, STEP_LIMIT, TOPIC},
-    kafka,
-    nemesis::records::require_majority,
+    nemesis::records::{enable, require_majority},
 };
 
-const OLD_CLIENT: &str = "tests/released/stream_client.rs";
 const SERVER: &str = "node-1:9093";
 
 /// Pause between two rounds, in each of which both producers append to every partition.
@@ -39,30 +30,24 @@ const PAUSE: Duration = Duration::from_millis(300);
 /// lacks takes 5 s or more.
 const MAX_DELAY: Duration = Duration::from_secs(4);
 
-/// Upgrades node by node, goes back, and upgrades again. Then finalises the level, sends keys, and cuts the power.
+/// Upgrades node by node, goes back, and upgrades again. Then finalises the level, and cuts the power.
 pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> Result<()> {
-    let (old_node, old_client) = build_previous(context.root)?;
+    let previous = context.harness.binary().to_owned();
     let this = context.binary.clone();
-    for id in context.harness.ids() {
-        context.harness.node_mut(id)?.set_binary(&old_node);
-    }
+    enable(context)?;
     context.formed().await?;
     context.create_topic().await?;
     require_majority(context).await?;
-    let mut clients = Clients::start(context, &old_client)?;
+    let mut clients = Clients::start(context, &previous)?;
     clients.flow(context).await?;
-    for program in [&this, &old_node, &this] {
+    for program in [&this, &previous, &this] {
         for id in context.harness.ids() {
             clients.during(restart(context, id, program)).await?;
             let flowed = clients.flow(context).await;
             flowed.with_context(|| format!("after node {id} has started {}", program.display()))?;
         }
     }
-    let mut admin = context.harness.node(1)?.client();
-    clients
-        .during(async { Ok(admin.finalize_feature("rivven", 7).await.map(drop)?) })
-        .await?;
-    clients.key = Some("key");
+    clients.during(finalize(context)).await?;
     clients.flow(context).await?;
     context.power_cut()?;
     clients.during(all_in_sync(context)).await?;
@@ -71,28 +56,9 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> Result<()
     context.harness.stop_all().await
 }
 
-/// Builds the node and the client of the previous release.
-fn build_previous(root: &Path) -> Result<(PathBuf, PathBuf)> {
-    let programs = program::check_out(root, FIRST_WITH_RECORDS)?.join("tests/kafka/src/bin");
-    fs::create_dir_all(&programs)?;
-    fs::copy(root.join(OLD_CLIENT), programs.join("stream-client.rs"))?;
-    let (node, feature) = kafka::PROGRAM;
-    let build = |name| program::build_commit(root, FIRST_WITH_RECORDS, name, &["--features", feature]);
-    Ok((build(node)?, build("stream-client")?))
-}
-
 async fn restart(context: &mut Context<'_>, id: NodeId, program: &Path) -> Result<()> {
-    context.harness.configure(id, |config| {
-        config.records.enabled = (program == context.binary).then_some(true);
-        Ok(())
-    })?;
     let node = context.harness.node_mut(id)?;
-    // The Kafka front does not handle SIGTERM.
-    kill(
-        Pid::from_raw(node.pid().context("the node has ended")?.try_into()?),
-        Signal::SIGINT,
-    )?;
-    let status = node.wait_exit(STOP_GRACE).await?;
+    let status = node.terminate(STOP_GRACE).await?;
     ensure!(status.success(), "node {id} ended with {status}");
     node.set_binary(program);
     node.start()?;
@@ -105,7 +71,13 @@ async fn all_in_sync(context: &Context<'_>) -> Result<()> {
     harness.wait_ready(ids, STEP_LIMIT).await?;
     until("all replicas are in sync", 2 * STEP_LIMIT, || async move {
         let mut admin = harness.client(1).map_err(|error| error.to_string())?;
-        let topic = admin.topic(TOPIC).await.map_err(|error| error.to_string())?;
+        let topic = admin
+            .send(ops::Topic {
+                name: TOPIC.to_owned(),
+                ..Default::default()
+            })
+            .await
+            .map_err(|error| error.to_string())?;
         let late = topic.partitions.iter().find(|of| of.isr.len() < ids.len());
         late.map_or(Ok(()), |late| Err(format!("{late:?}")))
     })
@@ -161,9 +133,9 @@ fn values(producer: &str, round: usize) -> impl Iterator<Item = String> {
     (0..PARTITIONS).map(move |partition| format!("{partition} {producer} {round}"))
 }
 
-/// Command of this release for the topic.
-fn command(context: &Context<'_>, shell: &Shell, words: &str) -> Command {
-    let mut command = Command::new(&context.binary);
+/// Command of `program` for the topic.
+fn command(program: &Path, shell: &Shell, words: &str) -> Command {
+    let mut command = Command::new(program);
     command
         .args(words.split(' '))
         .args([TOPIC, "--server", SERVER, "--timeout", "30s"]);
@@ -171,46 +143,56 @@ fn command(context: &Context<'_>, shell: &Shell, words: &str) -> Command {
     command
 }
 
-struct Clients {
-    shell: Shell,
-    /// Producer and consumer of the previous release.
-    old: Process,
+/// Producer and consumer of one release.
+struct Pair {
+    /// Name of the group, which is also in each record of the producer.
+    name: &'static str,
     producer: Process,
     consumer: Process,
-    /// Key of the records of `producer`.
-    key: Option<&'static str>,
+}
+
+impl Pair {
+    fn start(context: &Context<'_>, shell: &Shell, name: &'static str, program: &Path) -> Result<Self> {
+        let start = |words: &str, file: &str| {
+            let output = context.harness.dir().join(format!("{name}-{file}"));
+            Process::start(shell, &mut command(program, shell, words), output)
+        };
+        Ok(Self {
+            name,
+            producer: start("produce --json", "produce.txt")?,
+            consumer: start(&format!("consume --group {name}"), "consume.txt")?,
+        })
+    }
+}
+
+struct Clients {
+    shell: Shell,
+    pairs: [Pair; 2],
     rounds: usize,
 }
 
 impl Clients {
-    fn start(context: &Context<'_>, old: &Path) -> Result<Self> {
+    fn start(context: &Context<'_>, previous: &Path) -> Result<Self> {
         let shell = Shell::new(context)?;
-        let start =
-            |command: &mut Command, name| Process::start(&shell, command, context.harness.dir().join(name));
+        let pairs = [
+            Pair::start(context, &shell, "old", previous)?,
+            Pair::start(context, &shell, "new", &context.binary)?,
+        ];
         Ok(Self {
-            old: start(
-                Command::new(old).arg(&shell.tls_dir).arg(SERVER),
-                "old-client.txt",
-            )?,
-            producer: start(&mut command(context, &shell, "produce --json"), "produce.txt")?,
-            consumer: start(
-                &mut command(context, &shell, "consume --group new"),
-                "consume.txt",
-            )?,
             shell,
-            key: None,
+            pairs,
             rounds: 0,
         })
     }
 
     fn send_round(&mut self) -> Result<()> {
-        let json = |(partition, value)| serde_json::json!({ "partition": partition, "key": self.key, "value": value });
-        self.producer.send(
-            values("new", self.rounds)
-                .enumerate()
-                .map(|record| json(record).to_string()),
-        )?;
-        self.old.send(values("old", self.rounds))?;
+        let json = |(partition, value): (usize, String)| {
+            serde_json::json!({ "partition": partition, "key": "key", "value": value }).to_string()
+        };
+        for pair in &mut self.pairs {
+            pair.producer
+                .send(values(pair.name, self.rounds).enumerate().map(json))?;
+        }
         self.rounds += 1;
         Ok(())
     }
@@ -244,22 +226,23 @@ impl Clients {
     async fn round_trip(&mut self) -> Result<Duration> {
         let began = Instant::now();
         self.send_round()?;
-        self.old.has_printed(self.rounds).await?;
-        self.consumer.has_printed(self.rounds).await?;
+        for pair in &self.pairs {
+            pair.consumer.has_printed(self.rounds).await?;
+        }
         Ok(began.elapsed())
     }
 
     /// Checks that no append has failed, and that the log has each record once and in order.
     fn finish(mut self, context: &mut Context<'_>) -> Result<()> {
-        for producer in [&mut self.old, &mut self.producer] {
+        for pair in &mut self.pairs {
             // Waiting closes the input.
-            let status = producer.child.wait()?;
+            let status = pair.producer.child.wait()?;
             ensure!(status.success(), "a producer has ended with {status}");
         }
         let log = self
             .shell
             .host
-            .output(&mut command(context, &self.shell, "consume --exit"))?;
+            .output(&mut command(&context.binary, &self.shell, "consume --exit"))?;
         context.facts.count("records", log.lines().count());
         check(&log, self.rounds)
     }

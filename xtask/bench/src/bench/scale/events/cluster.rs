@@ -5,7 +5,7 @@ use std::{net::SocketAddr, os::unix::fs::symlink};
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use rivven_admin::StatusBody;
+use rivven_admin::internal::StatusBody;
 use rivven_cluster::{KvTxn, NodeId, Profile, keys::KvOp};
 use rivven_node::harness::{Harness, HarnessOptions, STOP_GRACE, until};
 use tempfile::TempDir;

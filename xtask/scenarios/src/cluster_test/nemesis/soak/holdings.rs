@@ -1,5 +1,6 @@
 //! Census of the soak: what the nodes hold after a workload is deleted, early and late in the life of a program.
 
+use rivven_admin::internal::ops;
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
@@ -58,7 +59,7 @@ pub(super) async fn base(context: &Context<'_>) -> Result<Census> {
 
 /// Number of commands that the states have applied.
 pub(super) async fn applied_commands(context: &Context<'_>) -> Result<u64> {
-    let health = context.harness.node(1)?.client().health().await?;
+    let health = context.harness.node(1)?.client().send(ops::Health).await?;
     let sums = health
         .nodes
         .iter()
@@ -112,7 +113,10 @@ async fn count(context: &Context<'_>, label: &str) -> Result<Count> {
         let files = count_files(&node.spec().data_dir, is_kept_by_design, &mut count)?;
         let mut admin = node.client();
         count_lists(&mut admin, &mut count).await?;
-        count.raise(Figure::GossipMembers, admin.members().await?.members.len() as u64);
+        count.raise(
+            Figure::GossipMembers,
+            admin.send(ops::Members::default()).await?.members.len() as u64,
+        );
         let (status, scrape) = admin.text("/metrics").await?;
         ensure!(status.is_success(), "/metrics: {scrape}");
         let series = count_series(&scrape, &mut count).join("\n");

@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use tokio::time::{Instant, sleep};
 use xtask_support::program;
 
@@ -39,6 +39,7 @@ use crate::{
         context::{Context, STEP_LIMIT},
         facts::Facts,
         output::say,
+        upgrade::finalize,
     },
     growth::verdict::Census,
 };
@@ -284,21 +285,6 @@ fn install_embedding_program(context: &Context<'_>) -> Result<PathBuf> {
     let installed = context.harness.dir().join(every_service::PROGRAM);
     std::fs::copy(built, &installed)?;
     Ok(installed)
-}
-
-/// Finalises the highest feature level that the nodes support, which ends the time for rollbacks.
-async fn finalize(context: &Context<'_>) -> Result<()> {
-    let mut admin = context.harness.node(1)?.client();
-    let features = admin.features().await?.features;
-    let feature = features.iter().find(|feature| feature.feature == "rivven");
-    let feature = feature.context("the cluster has no feature `rivven`")?;
-    ensure!(
-        feature.finalized < feature.common,
-        "level {} is finalised already, so the rollbacks have not tested an open one",
-        feature.finalized
-    );
-    admin.finalize_feature(&feature.feature, feature.common).await?;
-    Ok(())
 }
 
 /// Counts of the whole run, in Markdown.
