@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 use clap::{Args, Subcommand};
 use rivven_cluster::{ClientConfig, PeerAddr};
 use rivven_transport::{
-    Carrier,
+    Carrier, Provider,
     identity::{Access, KeyGrant, NodeIdentity, SanTemplate},
 };
 use rivven_types::{
@@ -217,7 +217,7 @@ fn show(contexts: &Contexts, name: Option<String>, out: &mut Output) -> Result<(
     };
     let context = contexts.find(&name)?;
     let template = context.name_template.clone().unwrap_or_default();
-    let identity = NodeIdentity::load_with(&context.tls_dir, &template);
+    let identity = NodeIdentity::load_as(&context.tls_dir, &template, &Provider::default());
     let names = identity.as_ref().ok().map(NodeIdentity::name);
     let access = identity.as_ref().ok().and_then(NodeIdentity::access);
     let shown = ShownBody {
