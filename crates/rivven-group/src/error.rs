@@ -1,7 +1,7 @@
 //! [`GroupError`].
 
 use rivven_cluster::{ReadError, WriteError};
-use rivven_types::explain;
+use rivven_types::{Code, Explanation, codes, explain};
 
 /// Failure of an operation on a group. Nothing was changed, unless the variant says otherwise.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -54,9 +54,9 @@ pub enum GroupError {
 
 explain! {
     impl GroupError -> &str {
-        Self::Invalid { cause } => INVALID_GROUP_REQUEST("{cause}"),
+        Self::Invalid { cause } => INVALID_GROUP_REQUEST("") because(sent(codes::INVALID_GROUP_REQUEST, cause)),
         Self::NotAllowed { cause } => GROUP_NOT_ALLOWED("{cause}"),
-        Self::Limit { cause } => GROUP_LIMIT("{cause}"),
+        Self::Limit { cause } => GROUP_LIMIT("") because(sent(codes::GROUP_LIMIT, cause)),
         Self::Fenced => MEMBER_FENCED("this member has lost its partition, or its epoch is outdated")
             remedy("stop working on it"),
         Self::UnknownMember => UNKNOWN_GROUP_MEMBER("the group does not have this member")
@@ -79,6 +79,11 @@ explain! {
         Self::Evicted => MEMBER_EVICTED("this member was evicted from its group")
             remedy("ask the operator why, before you start it again"),
     }
+}
+
+/// Explains a text that a coordinator may have sent, and that may end with a remedy.
+fn sent(code: Code, text: &str) -> Explanation {
+    Explanation::from_message(code.as_str(), text)
 }
 
 /// Fails with [`GroupError::Invalid`] unless `is_valid`.
