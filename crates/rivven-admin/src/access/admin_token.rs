@@ -4,6 +4,7 @@ use std::{fmt, io, path::Path};
 
 use data_encoding::HEXLOWER;
 use rivven_cluster::identity::ApiSecret;
+use rivven_types::{Explanation, codes};
 
 /// Number of random bytes in a token.
 pub const TOKEN_BYTES: usize = 32;
@@ -33,8 +34,11 @@ impl AdminToken {
         if is_admin_token(&text) {
             Ok(Self(text))
         } else {
-            let cause = "the file does not hold an admin token; restart the node to get a new one";
-            Err(io::Error::new(io::ErrorKind::InvalidData, cause))
+            Err(unusable(
+                io::ErrorKind::InvalidData,
+                "the file does not hold an admin token",
+                "restart the node to get a new one",
+            ))
         }
     }
 
@@ -47,9 +51,11 @@ impl AdminToken {
         if is_admin_token(&text) || ApiSecret::parse(&text).is_some() {
             Ok(Self(text))
         } else {
-            let cause = "the file holds no token; write what `rivven-node token create` printed, or the text of a \
-                         node's admin.token";
-            Err(io::Error::new(io::ErrorKind::InvalidData, cause))
+            Err(unusable(
+                io::ErrorKind::InvalidData,
+                "the file holds no token",
+                "write what `rivven-node token create` printed, or the text of a node's admin.token",
+            ))
         }
     }
 
@@ -125,6 +131,14 @@ impl fmt::Debug for AdminToken {
     }
 }
 
+/// Error that contains an [`Explanation`].
+fn unusable(kind: io::ErrorKind, cause: &str, remedy: &str) -> io::Error {
+    io::Error::new(
+        kind,
+        Explanation::new(codes::ADMIN_TOKEN_UNUSABLE, cause).with_remedy(remedy),
+    )
+}
+
 fn is_admin_token(text: &str) -> bool {
     text.len() == TOKEN_BYTES * 2 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
@@ -133,10 +147,10 @@ fn is_admin_token(text: &str) -> bool {
 fn read_private(path: &Path) -> io::Result<String> {
     let file = rivven_disk::File::open(path)?;
     if file.is_exposed()? {
-        return Err(io::Error::new(
+        return Err(unusable(
             io::ErrorKind::PermissionDenied,
-            "others can read or write the token; make it private (chmod 600), or delete it and get a new one: a node \
-             creates its admin.token when it starts",
+            "others can read or write the token",
+            "make it private (chmod 600), or delete it and get a new one: a node creates its admin.token when it starts",
         ));
     }
     if file.size()? > MAX_TOKEN_FILE {

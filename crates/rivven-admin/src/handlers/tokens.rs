@@ -85,9 +85,13 @@ async fn create(CreateToken { body }: CreateToken, Call { api, .. }: Call) -> An
     let grant = |may_write| move |prefix| KeyGrant { prefix, may_write };
     let grants = read.into_iter().map(grant(false));
     let grants = grants.chain(write.into_iter().map(grant(true))).collect();
-    let role = role
-        .parse::<AccessRole>()
-        .map_err(|error| Explanation::new(codes::BAD_ROLE, error))?;
+    let role = role.parse::<AccessRole>().map_err(|_| {
+        ApiError::new(
+            codes::BAD_ROLE,
+            "not a role",
+            "use client, viewer, manager or admin",
+        )
+    })?;
     let access = Access::new(role, grants).map_err(|error| Explanation::new(codes::BAD_GRANT, error))?;
     let life = life_s.map_or(DEFAULT_LIFE, Duration::from_secs);
     let (secret, token) = api.cluster.create_api_token(name, access, life).await?;
