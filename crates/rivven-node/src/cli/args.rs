@@ -21,7 +21,7 @@ use self::{
     server::{LOCAL_ADMIN, ServerArgs, Target, UsedContext},
 };
 use super::{
-    failure::{Failure, unusable_certificate},
+    failure::{Failure, unusable_certificate, unusable_token},
     runtime::block_on,
 };
 use crate::client::{AdminClient, ClientError, Mount, may_name_token};
@@ -208,12 +208,10 @@ impl ChangeArgs {
 
 /// Gives `client` the token in the file at `path`.
 fn with_token(client: AdminClient, path: &Path) -> Result<AdminClient, Failure> {
-    client.with_token_from(path).map_err(|error| {
-        let cause = format!("cannot use {}: {error}", path.display());
-        let remedy = "run this as its owner on the machine of the asked node, or name a file with a token with \
-                      --admin-token";
-        Failure::new(codes::ADMIN_TOKEN_UNUSABLE, cause).with_remedy(remedy)
-    })
+    let remedy = "run this as its owner on the machine of the asked node, or name a file with a token with --admin-token";
+    client
+        .with_token_from(path)
+        .map_err(|error| unusable_token(path, error, remedy))
 }
 
 /// Runs `ask` with `client`, and closes it.

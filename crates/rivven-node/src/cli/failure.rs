@@ -313,6 +313,23 @@ pub(crate) fn not_written(path: &Path, error: &io::Error) -> Failure {
     Failure::new(codes::FILE_NOT_WRITTEN, cause).with_remedy("check the directory and the free space")
 }
 
+/// A file with a token that cannot be used. `remedy` applies unless the error has its own.
+pub(crate) fn unusable_token(path: &Path, error: io::Error, remedy: &str) -> Failure {
+    let failure = match error.downcast::<Explanation>() {
+        Ok(own) => Failure::from(own),
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+            ) =>
+        {
+            Failure::new(codes::DISK_FULL, error).with_remedy("make room and start it again")
+        }
+        Err(error) => Failure::new(codes::ADMIN_TOKEN_UNUSABLE, error).with_remedy(remedy),
+    };
+    failure.after(&format!("cannot use {}: ", path.display()))
+}
+
 /// Failure of a store of records, which reports its errors as I/O errors.
 pub(crate) fn store_failed(error: &io::Error) -> Failure {
     let inner = error.get_ref();

@@ -9,7 +9,7 @@ pub(crate) mod log;
 mod open_files;
 mod reload;
 
-use std::{io::ErrorKind, path::Path, time::Duration};
+use std::{path::Path, time::Duration};
 
 use rivven_admin::{
     AdminOptions, AdminService, AdminToken, HealthService, MetricsRecorder, Startup, bind_health,
@@ -29,7 +29,7 @@ use tracing::{error, info, warn};
 use self::reload::Reload;
 use super::{
     args::RunArgs,
-    failure::{Failure, store_failed},
+    failure::{Failure, store_failed, unusable_token},
     output::Output,
     runtime::block_on,
 };
@@ -283,15 +283,8 @@ async fn shut_down(cluster: &Cluster, stop: &mut Stop) {
 fn token(path: &Path) -> Result<AdminToken, Failure> {
     let fresh =
         AdminToken::from_random(rivven_transport::random_bytes().map_err(|error| Failure::of(&error))?);
-    AdminToken::load_or_create(path, fresh).map_err(|error| {
-        let (code, remedy) = match error.kind() {
-            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-                (codes::DISK_FULL, "make room and start it again")
-            }
-            _ => (codes::ADMIN_TOKEN_UNUSABLE, "check its owner and mode"),
-        };
-        Failure::new(code, format!("cannot use {}: {error}", path.display())).with_remedy(remedy)
-    })
+    AdminToken::load_or_create(path, fresh)
+        .map_err(|error| unusable_token(path, error, "check its owner and mode"))
 }
 
 fn address(listener: &TcpListener) -> String {
