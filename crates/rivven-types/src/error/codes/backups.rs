@@ -88,7 +88,7 @@ codes! {
     RECOVER_NOT_NEEDED = "recover-not-needed", Conflict {
         "the node is already the only voter" => "start it",
     }
-    OTHER_FOUNDING = "other-founding", Conflict {
+    OTHER_FOUNDING = "other-founding", Unavailable {
         "the nodes belong to another cluster than the one that this client has used before, or that the \
          request names. Nothing was written"
             => "check the nodes with `rivven-node status`. To use the new cluster, restart the program",

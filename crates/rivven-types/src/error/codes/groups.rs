@@ -6,6 +6,9 @@ codes! {
     INVALID_GROUP_REQUEST = "invalid-group-request", Invalid {
         "a name, a subscription, a timeout or an offset is beyond its [limit](streams.md#consumer-groups)"
             => "follow the message",
+        "a member joins without a subscription" => "give it a subscription",
+        "a value is not in its range" => "choose one that is",
+        "the metadata of an offset is too large" => "store less",
     }
     GROUP_NOT_ALLOWED = "group-not-allowed", Denied {
         "the certificate may not write the keys `rivven/groups/NAME/`, or is revoked" => "issue one that may",
@@ -14,7 +17,7 @@ codes! {
         "there are too many members, groups or owned partitions" => "stop some workers",
         "this client has as many members as its [quota](operating/quotas.md) allows"
             => "stop some workers, or raise the setting that the message names",
-        "the member's partitions kept changing while it committed offsets" => "repeat the commit",
+        "the member's partitions kept changing during a commit of offsets" => "repeat it",
     }
     MEMBER_FENCED = "member-fenced", Conflict {
         "the member has lost the partition, or its epoch is outdated. The offset was not stored"

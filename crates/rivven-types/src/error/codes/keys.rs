@@ -8,10 +8,10 @@ codes! {
     }
     OVERLOADED = "overloaded", Unavailable, Refused {
         "too many calls are in flight, or a large write has waited too long for its turn"
-            => "back off, then repeat",
+            => "back off and repeat",
         "this client has used up its share of the node's [memory \
          budget](operating/quotas.md#the-memory-budget)"
-            => "back off, then repeat",
+            => "back off and repeat",
     }
     NOT_READY = "not-ready", Unavailable {
         "the cluster is not founded yet, or this node is stopping"

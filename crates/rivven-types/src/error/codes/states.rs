@@ -17,14 +17,21 @@ codes! {
         "the node already has as many states as it may have" => "add fewer states",
     }
     STATE_UNKNOWN = "state-unknown", NotFound {
-        "the node, or the cluster, has no state of this name" => "correct the name, or add the state",
+        "the cluster has no state of this name" => "`rivven-node status` lists its states",
+        "the program of this node does not run the state"
+            => "add it with `Cluster::builder(config).state(..)`",
+        "the node runs no states" => "ask a node that runs it",
     }
     STATE_NOT_GRANTED = "state-not-granted", Denied {
-        "the client's certificate lacks the keys `rivven/states/NAME/`" => "use one that has them",
+        "the client's certificate lacks the right to the keys `rivven/states/NAME/`" => "use one that has it",
     }
     STATE_ENCODING = "state-encoding", Invalid {
-        "a command, an answer, a reply or JSON does not fit its type"
-            => "use the types of the nodes, without serde attributes that need field names",
+        "a command, an answer or a reply does not fit its type"
+            => "use the types of the nodes, without `flatten`, `untagged`, `skip_serializing_if` or \
+                `serde_json::Value`. A new variant of an answer or a reply is only for new commands and \
+                queries",
+        "the handle has other types than the nodes" => "check the name of the state, and use their types",
+        "JSON does not fit its type" => "write a variant as \"Name\" or {\"Name\": FIELDS}",
     }
     STATE_MESSAGE_TOO_LARGE = "state-message-too-large", TooLarge {
         "a command, a query or a reply exceeds its [limit](states.md#limits)" => "split it",
@@ -36,19 +43,22 @@ codes! {
     STATE_STOPPED = "state-stopped", Unavailable {
         "all replicas have stopped. A command that was committed by then has an unknown outcome"
             => "[deploy a fix, or skip the command](operating/states.md#a-command-fails-everywhere)",
+        "a backup would lack commands, because the replica has stopped"
+            => "follow `rivven-node status`, or save what there is with `--stale`",
     }
     STATE_UPGRADE_PENDING = "state-upgrade-pending", Conflict {
-        "the command has a version that a member cannot read yet; not done"
-            => "finish the upgrade of the program",
+        "the command has a version that some members cannot read yet, so it was not done. It succeeds \
+         once their programs are upgraded"
+            => "`rivven-node status` shows their versions",
         "the command needs feature level 8; not done" => "finalise that level",
     }
     STATE_SIZE_QUOTA = "state-size-quota", Conflict {
         "the state has reached [`state-size`](operating/quotas.md); not done"
-            => "send commands that delete, or raise the setting",
+            => "send commands that delete, or run `rivven-node settings set state-size SIZE`",
     }
     STATE_SERVES_NO_JSON = "state-serves-no-json", Conflict {
         "the program has not opened the state to [JSON](state-applications.md#json); not done"
-            => "set `SERVES_JSON`",
+            => "set `SERVES_JSON` in its program",
     }
     STATE_DAMAGED = "state-damaged", Failed {
         "`rivven-node check` has found damaged or missing files of a state"
@@ -69,8 +79,9 @@ codes! {
             => "enlarge the volume, or remove records or other files",
     }
     QUERY_FAILED = "query-failed", Failed {
-        "the program's `query` has failed or panicked, or the node does not know the query"
-            => "follow the message",
+        "the program's `query` has failed or panicked" => "follow the message",
+        "the node does not know the query" => "check the name of the state, and use their types",
+        "the reply has no form in JSON" => "the keys of a map must be texts or numbers",
     }
     COMMAND_SKIPPED = "command-skipped", Conflict {
         "an operator has skipped the command; not done" => "send the command again if it is still wanted",
