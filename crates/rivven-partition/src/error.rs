@@ -282,7 +282,6 @@ pub enum Rule {
     #[error("leadership may be handed over only to another in-sync replica")]
     HandOverToInSync,
     /// A failed replica neither leads nor becomes in sync.
-    // `rivven-node topic elect` of release 0.1.4 searches an answer for this text, so keep it.
     #[error("a failed replica must be repaired before it leads or becomes in sync")]
     NotFailed,
 }

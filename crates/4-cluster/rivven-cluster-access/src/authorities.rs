@@ -9,7 +9,7 @@ use rivven_transport::{
     identity::{IdentityError, IdentityWatch, TrustUpdate},
     methods,
 };
-use rivven_types::codes;
+use rivven_types::{Explain as _, Explanation, codes};
 use serde::{Deserialize, Serialize};
 
 use crate::join_tokens::JoinTokens;
@@ -73,13 +73,15 @@ pub fn serve(router: &Router, tokens: &Arc<JoinTokens>, tasks: &TaskGroup) {
         let applied = identity.map(|identity| group.blocking(move || apply(&identity, change)));
         async move {
             let applied = applied.ok_or_else(stopping)?.await.map_err(|_| stopping())?;
-            applied.map_err(|error| Rejection::new(error.code(), error.to_string()))
+            applied.map_err(|error| Rejection::from(error.explain()))
         }
     });
 }
 
 fn stopping() -> Rejection {
-    Rejection::new(codes::SHUTTING_DOWN, "this node is stopping; ask again later")
+    Rejection::from(
+        Explanation::new(codes::SHUTTING_DOWN, "this node is stopping").with_remedy("ask again later"),
+    )
 }
 
 fn of_this_node(tokens: &JoinTokens) -> MemberTrust {

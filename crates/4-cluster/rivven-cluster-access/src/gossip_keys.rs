@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 use rivven_cluster_metadata::published::Published;
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{
-    ProblemKind, RotateError, StartError, audit::actions, catalogue::Problems, context::Context,
+    Problem, ProblemKind, RotateError, StartError, audit::actions, catalogue::Problems, context::Context,
     error::discard_damaged, raft_handle::RaftHandle,
 };
 use rivven_partition::{Liveness, NodeStatus, PartitionState};
@@ -21,7 +21,7 @@ use rivven_transport::{
     methods,
 };
 use rivven_transport_rpc::internal::unix_ms;
-use rivven_types::{NodeId, codes};
+use rivven_types::{Explanation, NodeId, codes};
 use tokio::{
     sync::watch,
     time::{Instant, MissedTickBehavior, interval, sleep},
@@ -128,9 +128,8 @@ pub fn serve(router: &Router, keys: &Arc<GossipKeys>, raft: &Arc<RaftHandle>, pu
         async move {
             match raft {
                 Some(raft) => begin(&keys, &raft).await,
-                None => Err(Rejection::new(
-                    codes::STOPPING,
-                    "this node is stopping; ask another one",
+                None => Err(Rejection::from(
+                    Explanation::new(codes::STOPPING, "this node is stopping").with_remedy("ask another one"),
                 )),
             }
         }
@@ -353,9 +352,8 @@ async fn begin(keys: &GossipKeys, raft: &RaftHandle) -> Result<u64, Rejection> {
         .running()
         .is_ok_and(|raft| raft.status().role == Role::Leader);
     if !leads {
-        return Err(Rejection::new(
-            codes::NO_LEADER,
-            "this node is not the controller; ask again",
+        return Err(Rejection::from(
+            Explanation::new(codes::NO_LEADER, "this node is not the controller").with_remedy("ask again"),
         ));
     }
     let newest = |keyring: &KeyRingStore| {
@@ -375,7 +373,9 @@ async fn begin(keys: &GossipKeys, raft: &RaftHandle) -> Result<u64, Rejection> {
     };
     let staged = tokio::time::timeout(ROTATE_TIMEOUT, staged).await.ok().flatten();
     staged.ok_or_else(|| {
-        let message = "some live member has not acknowledged the keys in use; see `problems` in the status";
-        Rejection::new(UNACKNOWLEDGED.code(), message)
+        let cause = "some live member has not acknowledged the keys in use";
+        Problem::new(UNACKNOWLEDGED, cause)
+            .with_remedy("see `problems` in the status")
+            .into()
     })
 }

@@ -23,7 +23,7 @@ use rivven_transport::{
     methods,
 };
 use rivven_transport_rpc::internal::unix_ms;
-use rivven_types::{NodeId, PeerAddr, explain, internal::lock};
+use rivven_types::{Explain as _, NodeId, PeerAddr, explain, internal::lock};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -339,6 +339,5 @@ impl JoinTokens {
 }
 
 fn no_address() -> Rejection {
-    let error = JoinTokenError::NoAddress;
-    Rejection::new(error.code(), error.to_string())
+    JoinTokenError::NoAddress.explain().into()
 }

@@ -8,7 +8,7 @@ use rivven_cluster_metadata::published::Published;
 use rivven_cluster_runtime::members::MAX_CALLING_MEMBERS;
 use rivven_partition::{NodeStatus, Start};
 use rivven_transport::{CallCtx, PeerStatus, Rejection, Router, methods};
-use rivven_types::{NodeId, codes};
+use rivven_types::{Explanation, NodeId, codes};
 
 use crate::{
     distance::{self, AskDistance},
@@ -35,8 +35,11 @@ pub(crate) fn serve(router: &Router, peers: &Arc<Peers>) {
     router.register::<CountLinks, _, _>(move |_caller, ()| {
         let peers = peers.upgrade();
         async move {
-            let peers = peers
-                .ok_or_else(|| Rejection::new(codes::STOPPED, "this node has stopped; ask another one"))?;
+            let peers = peers.ok_or_else(|| {
+                Rejection::from(
+                    Explanation::new(codes::STOPPED, "this node has stopped").with_remedy("ask another one"),
+                )
+            })?;
             Ok::<_, Rejection>(count_links(&peers).await)
         }
     });

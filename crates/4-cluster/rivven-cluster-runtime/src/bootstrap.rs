@@ -272,12 +272,15 @@ async fn found(context: &Context, others: BTreeMap<NodeId, Founder>) -> Option<A
         }
     };
     if let Err(error) = founders.reserve_permit().await {
-        let message = format!(
-            "this node founds no cluster, because it cannot mark its permit in {} as used: {error}; make room there, or \
-             run `rivven-node found --data-dir DIR` once",
+        let cause = format!(
+            "this node founds no cluster, because it cannot mark its permit in {} as used: {error}",
             context.config.tls_dir.display()
         );
-        founders.note(NOBODY, Some(Problem::new(ProblemKind::FoundingOff, message)));
+        let remedy = "make room there, or run `rivven-node found --data-dir DIR` once";
+        founders.note(
+            NOBODY,
+            Some(Problem::new(ProblemKind::FoundingOff, cause).with_remedy(remedy)),
+        );
         return None;
     }
     let founding = Founding::new(FoundingId::at(unix_ms(), random), all);

@@ -90,14 +90,17 @@ pub fn untrusted_key(ca_key: &Path) -> String {
 pub(crate) fn problem(identity: &IdentityWatch, config: &CheckedConfig) -> Option<Problem> {
     identity.current().is_expired().then(|| {
         let node = config.node_id;
-        let message = format!(
-            "the certificate of this node has expired by this machine's clock, which says {}, and no issuer has \
-             renewed it yet; set the clock if it is wrong, else start a member with `cluster.tls.issuer.ca_key`, or \
+        let cause = format!(
+            "the certificate of this node has expired by this machine's clock, which says {}, and no \
+             issuer has renewed it yet",
+            clock_says()
+        );
+        let remedy = format!(
+            "set the clock if it is wrong, else start a member with `cluster.tls.issuer.ca_key`, or \
              replace {} with a new one: `rivven-node cert issue --ca DIR --node {node}`",
-            clock_says(),
             config.tls_dir.join("node.pem").display()
         );
-        Problem::new(ProblemKind::CertificateExpired, message)
+        Problem::new(ProblemKind::CertificateExpired, cause).with_remedy(remedy)
     })
 }
 
@@ -105,9 +108,11 @@ pub(crate) fn problem(identity: &IdentityWatch, config: &CheckedConfig) -> Optio
 /// does not prevent a start.
 pub(crate) fn signing_problem(identity: &IdentityWatch) -> Option<Problem> {
     let name = identity.current().authority_without_cert_sign()?;
-    let message = format!(
-        "the key usage of the authority `{name}` lacks keyCertSign, so other TLS software refuses the certificates below \
-         it; issue the certificate of the authority again with `keyUsage=keyCertSign`, and replace it in node.pem or ca.pem"
+    let cause = format!(
+        "the key usage of the authority `{name}` lacks keyCertSign, so other TLS software refuses \
+             the certificates below it"
     );
-    Some(Problem::new(ProblemKind::AuthorityMayNotSign, message))
+    let remedy = "issue the certificate of the authority again with `keyUsage=keyCertSign`, and replace it \
+             in node.pem or ca.pem";
+    Some(Problem::new(ProblemKind::AuthorityMayNotSign, cause).with_remedy(remedy))
 }

@@ -16,7 +16,7 @@ use rivven_partition::PartitionState;
 use rivven_raft::{RaftNode, RaftStatus, monitoring::Outcomes};
 use rivven_transport::{Rejection, Router, internal::AuthorityRecord, methods};
 use rivven_transport_rpc::LinkFault;
-use rivven_types::{NodeId, codes, internal::lock};
+use rivven_types::{Explanation, NodeId, codes, internal::lock};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::timeout};
 
@@ -275,7 +275,12 @@ impl Reporter {
         router.register::<AskReport, _, _>(move |_caller, _request: String| {
             let reporter = reports.upgrade();
             async move {
-                let stopped = || Rejection::new(codes::STOPPED, "this node has stopped; ask another one");
+                let stopped = || {
+                    Rejection::from(
+                        Explanation::new(codes::STOPPED, "this node has stopped")
+                            .with_remedy("ask another one"),
+                    )
+                };
                 let reporter = reporter.ok_or_else(stopped)?;
                 let monitor = reporter.monitor.upgrade().ok_or_else(stopped)?;
                 let report = reporter.report_in_time(&monitor).await.encode();

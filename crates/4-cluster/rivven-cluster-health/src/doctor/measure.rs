@@ -17,7 +17,7 @@ use rivven_transport::{
     methods,
 };
 use rivven_transport_rpc::internal::unix_ms;
-use rivven_types::{NodeId, PeerAddr, codes};
+use rivven_types::{Explanation, NodeId, PeerAddr, codes};
 use serde::{Deserialize, Serialize};
 use tokio::{
     net::lookup_host,
@@ -155,7 +155,12 @@ impl Instruments {
         router.register::<AskMeasurements, _, _>(move |_caller, _request: String| {
             let instruments = weak.upgrade();
             async move {
-                let stopped = || Rejection::new(codes::STOPPED, "this node has stopped; ask another one");
+                let stopped = || {
+                    Rejection::from(
+                        Explanation::new(codes::STOPPED, "this node has stopped")
+                            .with_remedy("ask another one"),
+                    )
+                };
                 let instruments = instruments.ok_or_else(stopped)?;
                 let monitor = instruments.monitor.upgrade().ok_or_else(stopped)?;
                 let measured = instruments.measure(&monitor).await?;
@@ -169,8 +174,9 @@ impl Instruments {
     /// Measures this node, for about a second.
     pub(super) async fn measure(&self, monitor: &Monitor) -> Result<Measurements, Rejection> {
         let busy = || {
-            let text = "another diagnosis measures this node; repeat the command in a few seconds";
-            Rejection::new(codes::DIAGNOSIS_UNDER_WAY, text)
+            let cause = "another diagnosis measures this node";
+            let remedy = "repeat the command in a few seconds";
+            Rejection::from(Explanation::new(codes::DIAGNOSIS_UNDER_WAY, cause).with_remedy(remedy))
         };
         let _alone = self.in_use.try_lock().map_err(|_| busy())?;
         let context = &monitor.context;

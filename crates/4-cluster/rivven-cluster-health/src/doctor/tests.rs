@@ -72,7 +72,7 @@ fn each_check_finds_its_fault() {
     check(|_| {}, &[]);
     check(
         |node| (node.disk.median_us, node.disk.max_us) = (60_000, 400_000),
-        &["the disk of node 3 needs 60.0 ms for a sync, and up to 400.0 ms"],
+        &["the disk of node 3 needs 60 ms for a sync, and up to 400 ms"],
     );
     check(
         |node| node.peers.get_mut(&1).unwrap().unanswered = 2,
@@ -84,7 +84,7 @@ fn each_check_finds_its_fault() {
             let path = node.peers.get_mut(&1).unwrap();
             (path.median_us, path.max_us) = (95_000, 99_000);
         },
-        &["a call from node 3 to node 1 takes 95.0 ms, and up to 99.0 ms"],
+        &["a call from node 3 to node 1 takes 95 ms, and up to 99 ms"],
     );
     check(
         |node| node.unreached = [("10.0.0.1:9093".into(), "no answer".into())].into(),

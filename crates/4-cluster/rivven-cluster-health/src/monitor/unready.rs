@@ -40,6 +40,7 @@ pub(super) fn problem(failed: &[Check]) -> Option<Problem> {
         .iter()
         .map(|check| format!("its check `{}` fails: {}", check.name, check.detail));
     let causes = Vec::from_iter(causes).join(", and ");
-    let message = format!("this node is not ready, because {causes}; remove that cause");
-    (!failed.is_empty()).then(|| Problem::new(ProblemKind::NodeNotReady, message))
+    let cause = format!("this node is not ready, because {causes}");
+    let remedy = "remove that cause";
+    (!failed.is_empty()).then(|| Problem::new(ProblemKind::NodeNotReady, cause).with_remedy(remedy))
 }

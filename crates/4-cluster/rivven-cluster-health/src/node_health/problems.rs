@@ -21,10 +21,9 @@ pub(crate) fn of(facts: &Facts) -> Vec<Problem> {
     // A silent voter explains its silent address.
     let unanswered = facts.unanswered.iter().filter(|_| facts.silent.is_empty());
     let unanswered = unanswered.map(|(addr, cause)| {
-        let message = format!(
-            "`raft.peers` names {addr}, where no member answers: {cause}; start the node there, or correct the address"
-        );
-        Problem::new(ProblemKind::PeerUnreachable, message)
+        let cause = format!("`raft.peers` names {addr}, where no member answers: {cause}");
+        let remedy = "start the node there, or correct the address";
+        Problem::new(ProblemKind::PeerUnreachable, cause).with_remedy(remedy)
     });
     let silent = facts.silent.iter().map(|(node, cause)| {
         let message = format!(
@@ -116,13 +115,9 @@ fn clock_problem(local: NodeId, ahead_ms: &BTreeMap<NodeId, i64>) -> Option<Prob
         let nodes = nodes.join(", ");
         format!("the clock of this machine is wrong: it is {by} {direction} those of nodes {nodes}")
     };
-    Some(Problem::new(
-        ProblemKind::ClockOff,
-        format!(
-            "{whose}; certificates are refused by it as expired or not yet valid: correct the time, and keep it so \
-             with NTP"
-        ),
-    ))
+    let cause = format!("{whose}; certificates are refused by it as expired or not yet valid");
+    let remedy = "correct the time, and keep it so with NTP";
+    Some(Problem::new(ProblemKind::ClockOff, cause).with_remedy(remedy))
 }
 
 /// Sentence about one or several nodes, with the matching verb form.

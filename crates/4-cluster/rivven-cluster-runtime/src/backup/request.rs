@@ -100,13 +100,11 @@ impl Context {
         let added = Box::pin(self.services.add_parts(snapshot, states, is_stale, within)).await;
         let not_added = |cause| match states {
             BackupStates::All | BackupStates::Available => BackupError::States { cause },
-            BackupStates::None => BackupError::NotReady {
-                cause: format!("{cause}; make room, or ask another node"),
-            },
+            BackupStates::None => BackupError::NotReady { cause },
         };
         let backup = added.map_err(not_added)?.backup;
         let unread = |error: std::io::Error| BackupError::NotReady {
-            cause: format!("its snapshot cannot be read: {error}; ask another node"),
+            cause: format!("its snapshot cannot be read: {error}"),
         };
         backup.signed_by(&self.identity.current()).await.map_err(unread)
     }

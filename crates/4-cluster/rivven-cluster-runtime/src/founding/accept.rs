@@ -2,7 +2,7 @@
 
 use rivven_cluster_config::settings::Rule;
 use rivven_transport::{LocalIdentity, Rejection};
-use rivven_types::{NodeId, codes};
+use rivven_types::{Explanation, NodeId, codes};
 
 use super::{Founding, Instances, Report, View};
 use crate::{Problem, ProblemKind};
@@ -38,13 +38,19 @@ pub(super) fn decide(
         Some(accepted) => return refuse(other_founding(local.node, accepted, proposer, founding)),
         None => {}
     }
-    let looking = "this node has not contacted every address yet; ask again";
+    let looking = || {
+        let cause = "this node has not contacted every address yet";
+        Rejection::from(Explanation::new(codes::FOUNDERS_UNKNOWN, cause).with_remedy("ask again"))
+    };
     let Some(report) = findings.report.as_ref().filter(|_| findings.looked) else {
-        return Err(Rejection::new(codes::FOUNDERS_UNKNOWN, looking));
+        return Err(looking());
     };
     if report.joins {
-        let text = "this node has found an existing cluster and asks to join it; ask again";
-        return Err(Rejection::new(codes::FOUNDERS_UNKNOWN, text));
+        let cause = "this node has found an existing cluster and asks to join it";
+        let remedy = "ask again";
+        return Err(Rejection::from(
+            Explanation::new(codes::FOUNDERS_UNKNOWN, cause).with_remedy(remedy),
+        ));
     }
     if founding.lowest() != Some(proposer) {
         let text = format!("node {proposer} is not the lowest id of the founding it proposes");
@@ -66,7 +72,7 @@ pub(super) fn decide(
             let theirs = Rule::Count(proposed.len() as u64);
             refuse(rules_differ((local.node, rule), (proposer, theirs)))
         }
-        (Rule::Peers | Rule::Never, None) => Err(Rejection::new(codes::FOUNDERS_UNKNOWN, looking)),
+        (Rule::Peers | Rule::Never, None) => Err(looking()),
         (Rule::Peers | Rule::Never, Some(resolved)) if *resolved == proposed => Ok(Decision::Accept),
         (Rule::Peers | Rule::Never, Some(resolved)) => {
             refuse(differ(local.node, resolved, proposer, &proposed))
@@ -94,23 +100,24 @@ pub(super) fn differ(me: NodeId, mine: &Instances, peer: NodeId, theirs: &Instan
         .map(|(node, ..)| *node)
         .collect();
     if !changed.is_empty() {
-        let message = format!(
-            "nodes {me} and {peer} see different data directories under node ids {changed:?}: if this persists, \
-             two processes share a node id, or a founder lost its data before all had accepted; give \
-             each process its own id and certificate, or start all founders with empty data directories, \
-             and keep the former ones"
+        let cause = format!(
+            "nodes {me} and {peer} see different data directories under node ids {changed:?}: if this \
+             persists, two processes share a node id, or a founder lost its data before all had \
+             accepted"
         );
-        return Problem::new(ProblemKind::DuplicateNodeId, message);
+        let remedy = "give each process its own id and certificate, or start all founders with empty data \
+             directories, and keep the former ones";
+        return Problem::new(ProblemKind::DuplicateNodeId, cause).with_remedy(remedy);
     }
     Problem::new(
         ProblemKind::FoundersDiffer,
         format!(
-            "node {me} was told of founders {}, node {peer} of {}; name the same nodes in `raft.peers` everywhere, or \
-             set the same `raft.founders`",
+            "node {me} was told of founders {}, node {peer} of {}",
             names(mine.keys()),
             names(theirs.keys())
         ),
     )
+    .with_remedy("name the same nodes in `raft.peers` everywhere, or set the same `raft.founders`")
 }
 
 /// Problem: two nodes have different settings for the founders.
@@ -124,19 +131,17 @@ pub(super) fn rules_differ(mine: (NodeId, Rule), theirs: (NodeId, Rule)) -> Prob
     };
     Problem::new(
         ProblemKind::FoundersDiffer,
-        format!(
-            "{}, {}; set the same number on every node",
-            told(mine),
-            told(theirs)
-        ),
+        format!("{}, {}", told(mine), told(theirs)),
     )
+    .with_remedy("set the same number on every node")
 }
 
 fn founds_nothing(node: NodeId) -> Problem {
     Problem::new(
         ProblemKind::FoundingOff,
-        format!("node {node} runs an earlier release, and is configured to found no cluster; upgrade it"),
+        format!("node {node} runs an earlier release, and is configured to found no cluster"),
     )
+    .with_remedy("upgrade it")
 }
 
 /// Problem: two nodes accepted different foundings, so there are two clusters under one certificate authority.
@@ -149,11 +154,11 @@ pub(super) fn other_founding(me: NodeId, mine: &Founding, peer: NodeId, theirs: 
     Problem::new(
         ProblemKind::ClusterRecovered,
         format!(
-            "the cluster was recovered without the data directory of node {old}, as founding {by}: node {old} is shut \
-             out and holds a history that was given up; stop it, run `rivven-node reset --data-dir DIR`, which keeps its records, \
-             and start it"
+            "the cluster was recovered without the data directory of node {old}, as founding {by}: \
+             node {old} is shut out and holds a history that was given up"
         ),
     )
+    .with_remedy("stop it, run `rivven-node reset --data-dir DIR`, which keeps its records, and start it")
 }
 
 fn two_clusters(me: NodeId, mine: &Founding, peer: NodeId, theirs: &Founding) -> Problem {
@@ -162,25 +167,21 @@ fn two_clusters(me: NodeId, mine: &Founding, peer: NodeId, theirs: &Founding) ->
         .iter()
         .any(|id| theirs.predecessors.contains(id))
     {
-        let message = format!(
-            "nodes {me} and {peer} come from separate recoveries, and are two clusters; \
-             stop one of them, start its nodes with empty data directories, and keep the former ones, which may hold \
-             records"
-        );
-        return Problem::new(ProblemKind::OtherFounding, message);
+        let cause = format!("nodes {me} and {peer} come from separate recoveries, and are two clusters");
+        let remedy = "stop one of them, start its nodes with empty data directories, and keep the former ones, \
+             which may hold records";
+        return Problem::new(ProblemKind::OtherFounding, cause).with_remedy(remedy);
     }
-    Problem::new(
-        ProblemKind::OtherFounding,
-        format!(
-            "node {me} accepted founding {} of nodes {}, node {peer} speaks of founding {} of nodes {}; these \
-             are two clusters under one certificate authority: stop the nodes of the unwanted one, move \
-             their data directories away, and keep them",
-            mine.id,
-            names(mine.founders.keys()),
-            theirs.id,
-            names(theirs.founders.keys())
-        ),
-    )
+    let cause = format!(
+        "node {me} accepted founding {} of nodes {}, node {peer} speaks of founding {} of nodes {}; these \
+         are two clusters under one certificate authority",
+        mine.id,
+        names(mine.founders.keys()),
+        theirs.id,
+        names(theirs.founders.keys())
+    );
+    let remedy = "stop the nodes of the unwanted one, move their data directories away, and keep them";
+    Problem::new(ProblemKind::OtherFounding, cause).with_remedy(remedy)
 }
 
 /// Node ids as a readable list: `1, 2, 3`.

@@ -318,9 +318,9 @@ impl Founders {
             .tasks
             .spawn(async move { this.accept(proposer, founding).await });
         let stopping = || {
-            Rejection::new(
-                codes::STOPPING,
-                "this node is stopping; ask again when it is back",
+            Rejection::from(
+                Explanation::new(codes::STOPPING, "this node is stopping")
+                    .with_remedy("ask again when it is back"),
             )
         };
         accepting.await.ok().flatten().unwrap_or_else(|| Err(stopping()))

@@ -170,14 +170,16 @@ impl Planner<'_> {
             .get(&self.local.node)
             .is_some_and(|instance| *instance != self.local.instance)
         {
-            return Err(Wait::NeedsOperator(Problem::new(
-                ProblemKind::DuplicateNodeId,
-                format!(
-                    "another data directory under node id {} answers at an address in `raft.peers`; give each node an id and a \
-                     certificate of its own",
-                    self.local.node
-                ),
-            )));
+            return Err(Wait::NeedsOperator(
+                Problem::new(
+                    ProblemKind::DuplicateNodeId,
+                    format!(
+                        "another data directory under node id {} answers at an address in `raft.peers`",
+                        self.local.node
+                    ),
+                )
+                .with_remedy("give each node an id and a certificate of its own"),
+            ));
         }
         founders.extend(self.me());
         for (node, instance) in &mut founders {

@@ -205,27 +205,24 @@ impl Resolver {
 /// Problem to report if `error` means that a peer rejects this node.
 fn refusal(node: NodeId, error: &CallError) -> Option<Problem> {
     match error {
-        CallError::DuplicateNode { cause } => Some(Problem::new(
-            ProblemKind::DuplicateNodeId,
-            format!(
-                "node id {node} is connected with another data directory: {cause}; if this persists, two processes \
-                 share the id: give each an id and a certificate of its own"
-            ),
-        )),
-        CallError::Removed { .. } => Some(Problem::new(
-            ProblemKind::MemberRemoved,
-            format!(
-                "node {node} was removed from the cluster; stop it, or let its id in again with `rivven-node \
-                 member add {node}` and start it with an empty data directory; keep the former one"
-            ),
-        )),
-        CallError::Superseded { cause } => Some(Problem::new(
-            ProblemKind::Superseded,
-            format!(
-                "node {node} runs on an old copy of its data directory: {cause}; {}",
-                Starts::remedy(node)
-            ),
-        )),
+        CallError::DuplicateNode { cause } => {
+            let cause = format!("node id {node} is connected with another data directory: {cause}");
+            let remedy =
+                "if this persists, two processes share the id: give each an id and a certificate of its own";
+            Some(Problem::new(ProblemKind::DuplicateNodeId, cause).with_remedy(remedy))
+        }
+        CallError::Removed { .. } => {
+            let cause = format!("node {node} was removed from the cluster");
+            let remedy = format!(
+                "stop it, or let its id in again with `rivven-node member add {node}` and start it with an empty \
+                 data directory; keep the former one"
+            );
+            Some(Problem::new(ProblemKind::MemberRemoved, cause).with_remedy(remedy))
+        }
+        CallError::Superseded { cause } => {
+            let cause = format!("node {node} runs on an old copy of its data directory: {cause}");
+            Some(Problem::new(ProblemKind::Superseded, cause).with_remedy(Starts::remedy(node)))
+        }
         _ => None,
     }
 }

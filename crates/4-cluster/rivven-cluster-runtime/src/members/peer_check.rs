@@ -22,7 +22,7 @@ use rivven_transport::{
     identity::Role, methods,
 };
 use rivven_transport_rpc::internal::failures;
-use rivven_types::{BootEpoch, InstanceId, NodeId, codes, internal::lock};
+use rivven_types::{BootEpoch, Explanation, InstanceId, NodeId, codes, internal::lock};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -238,9 +238,12 @@ impl PeerCheck {
         }
         match theirs.filter(|theirs| *theirs != mine) {
             None => Ok(()),
-            Some(theirs) => Err(Rejection::new(
-                ProblemKind::OtherFounding.code(),
-                format!("node {me} has founding {mine}, node {peer} has {theirs}; see `rivven-node status`"),
+            Some(theirs) => Err(Rejection::from(
+                Explanation::new(
+                    codes::OTHER_FOUNDING,
+                    format!("node {me} has founding {mine}, node {peer} has {theirs}"),
+                )
+                .with_remedy("see `rivven-node status`"),
             )),
         }
     }
@@ -294,8 +297,9 @@ impl PeerCheck {
         let transport = transport.clone();
         let verdict = async move {
             let unknown = |cause: String| {
-                let text = format!("the founding of the caller is not known yet: {cause}; call again");
-                Rejection::new(codes::FOUNDING_UNKNOWN, text)
+                let cause = format!("the founding of the caller is not known yet: {cause}");
+                let remedy = "call again";
+                Rejection::from(Explanation::new(codes::FOUNDING_UNKNOWN, cause).with_remedy(remedy))
             };
             let theirs = this.greet(&transport, peer.node, deadline).await;
             let theirs = theirs.map_err(|error| unknown(error.to_string()))?;

@@ -352,7 +352,7 @@ fn a_failed_replica_is_neither_in_sync_nor_eligible_until_it_is_repaired_and_rep
             ..
         }
     );
-    // `rivven-node topic elect` of release 0.1.4 recognises the rule by this text.
+    // The refusal names the rule.
     let rule = "a failed replica must be repaired before it leads or becomes in sync";
     assert_eq!(Rule::NotFailed.to_string(), rule);
     assert!(refused.to_string().contains(rule), "{refused}");

@@ -126,20 +126,17 @@ fn overdue(notes: &[&BackupNote], now_s: u64) -> Option<Problem> {
         ),
     };
     let interval = span(first.interval_s?);
-    let message = format!(
-        "{}, although one is due every {interval}; {remedy}",
-        ages(notes, now_s)
-    );
-    Some(Problem::new(ProblemKind::BackupOverdue, message))
+    let cause = format!("{}, although one is due every {interval}", ages(notes, now_s));
+    Some(Problem::new(ProblemKind::BackupOverdue, cause).with_remedy(remedy))
 }
 
 fn old(notes: &[&BackupNote], now_s: u64) -> Option<Problem> {
-    let message = format!(
-        "{}; set `backup.dir`, or let a job run `rivven-node backup save DIR --every TIME`. {}",
-        ages(notes, now_s),
+    let cause = ages(notes, now_s);
+    let remedy = format!(
+        "set `backup.dir`, or let a job run `rivven-node backup save DIR --every TIME`. {}",
         if_ended(notes.first()?)
     );
-    Some(Problem::new(ProblemKind::BackupOld, message))
+    Some(Problem::new(ProblemKind::BackupOld, cause).with_remedy(remedy))
 }
 
 fn job_failed(note: &BackupNote) -> Problem {
@@ -159,10 +156,11 @@ fn if_ended(note: &BackupNote) -> String {
 }
 
 fn volume_low((note, needed, free): (&BackupNote, u64, u64)) -> Option<Problem> {
-    let message = format!(
-        "the coming backups need {} MiB beside the {note}, and {} MiB are free; enlarge that volume, or keep fewer backups",
+    let cause = format!(
+        "the coming backups need {} MiB beside the {note}, and {} MiB are free",
         needed.div_ceil(1 << 20),
         free >> 20
     );
-    (needed > free).then(|| Problem::new(ProblemKind::BackupVolumeLow, message))
+    let remedy = "enlarge that volume, or keep fewer backups";
+    (needed > free).then(|| Problem::new(ProblemKind::BackupVolumeLow, cause).with_remedy(remedy))
 }
