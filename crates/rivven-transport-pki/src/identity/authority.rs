@@ -124,7 +124,7 @@ impl CertificateAuthority {
             fingerprint: sha256(&certificate),
             name: read.subject_name(),
             key_id: read.subject_key_id(),
-            subject: read.subject,
+            subject: read.subject().to_vec(),
             certificate,
             key,
             template: SanTemplate::default(),
@@ -188,10 +188,12 @@ impl CertificateAuthority {
             key => key?.signing_key().ok(),
         };
         let key = key.ok_or_else(|| IdentityError::Unsupported {
-path: key_file.to_path_buf(),
-cause: "it holds no Ed25519 or P-256 private key, and certificates are issued with no other".into(),
-remedy: "let this authority sign an intermediate one with such a key, or issue the certificates yourself",
-})?;
+            path: key_file.to_path_buf(),
+            cause: "it holds no Ed25519 or P-256 private key, and certificates are issued with no other"
+                .into(),
+            remedy: "let this authority sign an intermediate one with such a key, or issue the certificates \
+                     yourself",
+        })?;
         let mut has_certificate = false;
         let mut has_key = false;
         for text in candidates {
@@ -362,7 +364,8 @@ remedy: "let this authority sign an intermediate one with such a key, or issue t
         let issuer = Issuer::from_params(&own, &self.key);
         let draft = params.signed_by(key, &issuer).map_err(issue_error)?;
         let renamed = Renamed::new(draft.der(), &self.subject, subject).map_err(issue_error)?;
-        let signature = self.key.sign(&renamed.signed).map_err(issue_error)?;
+        let signed = renamed.signed().map_err(issue_error)?;
+        let signature = self.key.sign(&signed).map_err(issue_error)?;
         let certificate = renamed.with_signature(&signature).map_err(issue_error)?;
         Ok(certificate_pem(&certificate))
     }

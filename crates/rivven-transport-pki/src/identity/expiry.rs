@@ -87,9 +87,7 @@ impl NodeIdentity {
         let (intermediates, top) = path::above(&chain, &anchors);
         let record = |authority: &Certificate, is_trusted, is_above_node| AuthorityRecord {
             name: authority.subject_name(),
-            id: hex(&sha256(
-                &[authority.subject.as_slice(), &authority.key.bytes].concat(),
-            )),
+            id: hex(&sha256(&[authority.subject(), &authority.key.bytes].concat())),
             from_s: authority.not_before.as_secs(),
             until_s: authority.not_after.as_secs(),
             is_trusted,

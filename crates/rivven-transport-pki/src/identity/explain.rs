@@ -1,9 +1,10 @@
 //! Error messages for certificates that do not verify: finds the faulty link of the chain.
 
+use der::asn1::ObjectIdentifier;
 use rivven_crypto::Provider;
 use rustls_pki_types::{CertificateDer, UnixTime, pem::PemObject as _};
 use webpki::{EndEntityCert, KeyUsage};
-use x509_cert::{der::asn1::ObjectIdentifier, ext::pkix::name::GeneralName};
+use x509_cert::ext::pkix::name::GeneralName;
 
 use super::{
     IdentityError, date_text, files::Files, name::COMMON_NAME, path, validity::validity, x509::Certificate,
@@ -153,7 +154,7 @@ pub(super) fn constraint_fault(authorities: &[&Certificate]) -> Fault {
 /// Cause and remedy if a certificate in `chain` has a critical extension that webpki does not understand.
 fn critical_extension(chain: &[Certificate]) -> Option<Fault> {
     chain.iter().find_map(|certificate| {
-        let mut extensions = certificate.extensions().iter();
+        let mut extensions = certificate.extensions();
         let id = extensions
             .find(|found| found.critical && !UNDERSTOOD.contains(&found.extn_id))?
             .extn_id;

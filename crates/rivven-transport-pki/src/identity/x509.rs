@@ -1,38 +1,53 @@
-//! Fields of certificates and signing requests. `x509-cert` parses them, and `webpki` verifies certificates.
+//! Fields of certificates and signing requests. `x509-cert` decodes them, and `webpki` verifies certificates.
 
 use std::time::Duration;
 
+use der::{
+    Any, Decode, Encode as _, EncodeValue, Result, Sequence, Tag, Tagged,
+    asn1::{BitString, ObjectIdentifier},
+    oid::AssociatedOid,
+};
 use x509_cert::{
-    SubjectPublicKeyInfo,
-    certificate::{CertificateInner, Profile, TbsCertificateInner},
-    der::{
-        Any, Decode, Encode as _, EncodeValue, ErrorKind, Result, Tag, Tagged,
-        asn1::{BitStringRef, ObjectIdentifier},
-        oid::AssociatedOid,
-    },
+    SubjectPublicKeyInfo, Version,
     ext::{
         Extension,
         pkix::{KeyUsage, NameConstraints, SubjectAltName, SubjectKeyIdentifier, name::GeneralName},
     },
     name::Name,
     request::CertReq,
-    serial_number::SerialNumber,
+    time::Validity,
 };
 
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 
-/// Positions of the names among the signed fields of a certificate with a version (RFC 5280, section 4.1).
-const ISSUER_FIELD: usize = 3;
-const SUBJECT_FIELD: usize = 5;
+/// Certificate (RFC 5280, section 4.1).
+///
+/// `x509_cert::Certificate` refuses certificates that `webpki` accepts: those with a long serial number, and those with an
+/// extension whose id is a UUID. Its names also cannot be replaced.
+#[derive(Sequence)]
+struct Encoded {
+    signed: Signed,
+    algorithm: Any,
+    signature: BitString,
+}
 
-/// RFC 5280 without its limit on the length of serial numbers, which `webpki` does not enforce either.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct AnySerial;
-
-impl Profile for AnySerial {
-    fn check_serial_number(_serial: &SerialNumber<Self>) -> Result<()> {
-        Ok(())
-    }
+/// Signed part of a certificate.
+#[derive(Sequence)]
+struct Signed {
+    #[asn1(context_specific = "0", default = "Default::default")]
+    version: Version,
+    serial: Any,
+    algorithm: Any,
+    issuer: Any,
+    validity: Validity,
+    subject: Any,
+    key: SubjectPublicKeyInfo,
+    #[asn1(context_specific = "1", tag_mode = "IMPLICIT", optional = "true")]
+    issuer_id: Option<BitString>,
+    #[asn1(context_specific = "2", tag_mode = "IMPLICIT", optional = "true")]
+    subject_id: Option<BitString>,
+    #[asn1(context_specific = "3", tag_mode = "EXPLICIT", optional = "true")]
+    extensions: Option<Vec<Any>>,
 }
 
 /// Parsed certificate.
@@ -42,9 +57,7 @@ pub(crate) struct Certificate {
     /// End of the validity, since 1970.
     pub(crate) not_after: Duration,
     pub(crate) key: PublicKey,
-    /// Encoded parts of the subject, which certificates of an authority must repeat byte by byte.
-    pub(super) subject: Vec<u8>,
-    parsed: CertificateInner<AnySerial>,
+    signed: Signed,
 }
 
 /// Public key of a certificate or signing request.
@@ -66,41 +79,45 @@ pub(crate) struct Request {
 
 impl Certificate {
     pub(crate) fn read(der: &[u8]) -> Result<Self> {
-        let parsed = CertificateInner::<AnySerial>::from_der(der)?;
-        let signed = parsed.tbs_certificate();
+        let Encoded { signed, .. } = Encoded::from_der(der)?;
         Ok(Self {
-            not_before: signed.validity().not_before.to_unix_duration(),
-            not_after: signed.validity().not_after.to_unix_duration(),
-            key: PublicKey::of(signed.subject_public_key_info())?,
-            subject: content(signed.subject())?,
-            parsed,
+            not_before: signed.validity.not_before.to_unix_duration(),
+            not_after: signed.validity.not_after.to_unix_duration(),
+            key: PublicKey::of(&signed.key)?,
+            signed,
         })
     }
 
     /// Serial number, big endian, without a leading zero byte.
     pub(crate) fn serial(&self) -> &[u8] {
-        let serial = self.signed().serial_number().as_bytes();
+        let serial = self.signed.serial.value();
         serial.strip_prefix(&[0]).unwrap_or(serial)
     }
 
     /// Whether the issuer's name in this certificate is the subject of `authority`.
     pub(crate) fn names_issuer(&self, authority: &Self) -> bool {
-        self.signed().issuer() == authority.signed().subject()
+        self.signed.issuer == authority.signed.subject
     }
 
     /// Name of the issuer, for people: the common name, or else the last part of its distinguished name.
     pub(crate) fn issuer(&self) -> String {
-        short_name(self.signed().issuer())
+        short_name(&self.signed.issuer).unwrap_or_else(|_| "an authority without a name".into())
     }
 
     /// Name of the subject in the same form as [`Self::issuer`].
     pub(crate) fn subject_name(&self) -> String {
-        short_name(self.signed().subject())
+        short_name(&self.signed.subject).unwrap_or_default()
+    }
+
+    /// Encoded parts of the subject, which certificates of an authority must repeat byte by byte.
+    pub(super) fn subject(&self) -> &[u8] {
+        self.signed.subject.value()
     }
 
     /// Whether the subject consists of the common name `name`, encoded as this project does.
     pub(super) fn is_named_only(&self, name: &str) -> bool {
-        let attributes = Vec::from_iter(self.signed().subject().iter());
+        let subject: Name = self.signed.subject.decode_as().unwrap_or_default();
+        let attributes = Vec::from_iter(subject.iter());
         let [only] = attributes[..] else {
             return false;
         };
@@ -143,53 +160,47 @@ impl Certificate {
         subtrees.map(|subtree| subtree.base).collect()
     }
 
-    pub(super) fn extensions(&self) -> &[Extension] {
-        self.signed().extensions().map_or(&[], Vec::as_slice)
+    /// Extensions that can be decoded.
+    pub(super) fn extensions(&self) -> impl Iterator<Item = Extension> {
+        let encoded = self.signed.extensions.iter().flatten();
+        encoded.filter_map(|extension| extension.decode_as().ok())
     }
 
-    /// First extension of the type `T`, or the reason why it cannot be decoded.
-    fn extension<'a, T: Decode<'a> + AssociatedOid>(&'a self) -> Option<std::result::Result<T, T::Error>> {
-        let found = self.extensions().iter().find(|found| found.extn_id == T::OID)?;
+    /// First extension of the type `T`, or the reason why its value cannot be decoded.
+    fn extension<T>(&self) -> Option<Result<T>>
+    where
+        T: for<'a> Decode<'a, Error = der::Error> + AssociatedOid,
+    {
+        let found = self.extensions().find(|found| found.extn_id == T::OID)?;
         Some(T::from_der(found.extn_value.as_bytes()))
-    }
-
-    fn signed(&self) -> &TbsCertificateInner<AnySerial> {
-        self.parsed.tbs_certificate()
     }
 }
 
 /// Certificate whose names are being replaced, and that must be signed again.
 ///
 /// rcgen cannot write all names: it knows no repeated attributes, such as `DC=com,DC=example`, and no parts with several.
-pub(super) struct Renamed {
-    /// Part to sign.
-    pub(super) signed: Vec<u8>,
-    algorithm: Any,
-}
+pub(super) struct Renamed(Encoded);
 
 impl Renamed {
-    /// `certificate` with another issuer and possibly subject, both encoded as [`Certificate::subject`].
+    /// `certificate` with another issuer and possibly subject, both as [`Certificate::subject`] returns them.
     pub(super) fn new(certificate: &[u8], issuer: &[u8], subject: Option<&[u8]>) -> Result<Self> {
-        let parts = Vec::<Any>::from_der(certificate)?;
-        let Ok([signed, algorithm, _signature]) = <[Any; 3]>::try_from(parts) else {
-            return Err(ErrorKind::Failed.into());
-        };
-        let mut fields: Vec<Any> = signed.decode_as()?;
-        for (at, field) in fields.iter_mut().enumerate() {
-            match (at, subject) {
-                (ISSUER_FIELD, _) => *field = Any::new(Tag::Sequence, issuer)?,
-                (SUBJECT_FIELD, Some(subject)) => *field = Any::new(Tag::Sequence, subject)?,
-                _ => {}
-            }
+        let mut encoded = Encoded::from_der(certificate)?;
+        encoded.signed.issuer = Any::new(Tag::Sequence, issuer)?;
+        if let Some(subject) = subject {
+            encoded.signed.subject = Any::new(Tag::Sequence, subject)?;
         }
-        let signed = fields.to_der()?;
-        Ok(Self { signed, algorithm })
+        Ok(Self(encoded))
+    }
+
+    /// Part to sign, DER.
+    pub(super) fn signed(&self) -> Result<Vec<u8>> {
+        self.0.signed.to_der()
     }
 
     /// Complete certificate, DER.
-    pub(super) fn with_signature(self, signature: &[u8]) -> Result<Vec<u8>> {
-        let signature = Any::encode_from(&BitStringRef::from_bytes(signature)?)?;
-        vec![Any::from_der(&self.signed)?, self.algorithm, signature].to_der()
+    pub(super) fn with_signature(mut self, signature: &[u8]) -> Result<Vec<u8>> {
+        self.0.signature = BitString::from_bytes(signature)?;
+        self.0.to_der()
     }
 }
 
@@ -220,7 +231,8 @@ pub(super) fn hex(bytes: &[u8]) -> String {
 }
 
 /// Last common name in a distinguished name, or else its last part, by convention the most specific one.
-fn short_name(name: &Name) -> String {
+fn short_name(name: &Any) -> Result<String> {
+    let name: Name = name.decode_as()?;
     let common = name
         .iter()
         .filter(|attribute| attribute.oid == COMMON_NAME)
@@ -230,10 +242,34 @@ fn short_name(name: &Name) -> String {
         .map(|attribute| attribute.value.value())
         .unwrap_or_default();
     // Lossy conversion is sufficient: the name is only shown to the operator who provided the file.
-    String::from_utf8_lossy(text).replace(char::is_control, " ")
+    Ok(String::from_utf8_lossy(text).replace(char::is_control, " "))
 }
 
 /// Encoding of `value` without its tag and length.
 fn content(value: &(impl Tagged + EncodeValue)) -> Result<Vec<u8>> {
     Ok(Any::encode_from(value)?.value().to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_crypto::SigningKey;
+
+    use super::*;
+
+    #[test]
+    fn a_long_serial_number_and_an_extension_with_a_huge_id_are_accepted() {
+        let mut params = rcgen::CertificateParams::default();
+        params.serial_number = Some(vec![1; 30].into());
+        params.key_usages = vec![rcgen::KeyUsagePurpose::DigitalSignature];
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        params.key_identifier_method = rcgen::KeyIdMethod::PreSpecified(vec![7]);
+        let unknown = rcgen::CustomExtension::from_oid_content(&[2, 25, u64::MAX], vec![5, 0]);
+        params.custom_extensions.push(unknown);
+        let issued = params.self_signed(&SigningKey::generate().unwrap()).unwrap();
+
+        let certificate = Certificate::read(issued.der()).unwrap();
+        assert_eq!(certificate.serial(), [1; 30]);
+        assert_eq!(certificate.subject_key_id(), Some(vec![7]));
+        assert!(!certificate.may_sign_certificates());
+    }
 }
