@@ -115,8 +115,8 @@ impl Ballast {
 cfg_select! {
     any(target_os = "linux", target_os = "macos") => {
         fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
-            // A file system that shares blocks, such as btrfs, frees an allocation only as a whole. So a file that was allocated at
-            // once would free nothing when it shrinks.
+            // A file system that shares blocks, such as btrfs, frees an allocation only as a whole. So a file that
+            // was allocated at once would free nothing when it shrinks.
             const PIECE_BYTES: u32 = 256 << 10;
 
             let file = File::update(path, 0o600)?;

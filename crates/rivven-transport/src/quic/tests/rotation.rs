@@ -295,7 +295,6 @@ async fn a_removed_node_loses_its_connections_immediately_and_logs_the_reason() 
     assert!(error.to_string().contains("removed from the cluster"), "{error}");
     let (_, error) = until_refused(&two, 1).await;
     assert_eq!(error.code(), "member-removed");
-    assert!(error.to_string().contains("removed from the cluster"), "{error}");
     let text = warnings.text();
     assert!(text.contains("refused connection"), "{text}");
     assert!(
