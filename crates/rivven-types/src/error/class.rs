@@ -92,5 +92,5 @@ impl ErrorClass {
     /// Class of a code that the table lacks: a program's own, or that of a later release.
     ///
     /// Such a code is a refusal that this release cannot judge, so nothing repeats the request by itself.
-    pub const OF_UNLISTED_CODE: Self = Self::Invalid;
+    pub(crate) const OF_UNLISTED_CODE: Self = Self::Invalid;
 }

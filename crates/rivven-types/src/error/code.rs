@@ -33,6 +33,7 @@ pub struct Case {
 ///
 /// The handler of a program cannot answer with a code that says "not done", because the handler may have acted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
 pub enum Delivery {
     /// The call has reached no node that would run its handler.
     Undelivered,
@@ -45,6 +46,7 @@ pub enum Delivery {
 /// Codes of one subject: a section of `docs/errors.md`.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub struct Subject {
     /// Name in the marker that the table replaces.
     pub name: &'static str,
@@ -67,6 +69,7 @@ impl Code {
 
     /// Statement about the fate of a call, if the library makes one with this code.
     #[must_use]
+    #[doc(hidden)]
     pub const fn delivery(self) -> Option<Delivery> {
         self.0.delivery
     }

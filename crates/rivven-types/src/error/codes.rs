@@ -7,7 +7,7 @@ use crate::error::code::{Code, Subject};
 /// Defines the codes of one subject.
 ///
 /// A row has the constant, the name, the [`ErrorClass`](crate::ErrorClass), optionally the
-/// [`Delivery`](crate::Delivery), and one `"meaning" => "remedy"` for each situation in which the code occurs.
+/// `Delivery`, and one `"meaning" => "remedy"` for each situation in which the code occurs.
 macro_rules! codes {
     ($subject:ident = $subject_name:literal; $(
         $constant:ident = $name:literal, $class:ident $(, $delivery:ident)? {
@@ -60,6 +60,7 @@ pub use self::{
 };
 
 /// All subjects with their codes.
+#[doc(hidden)]
 pub static SUBJECTS: &[Subject] = &[
     OF_CONFIGURATION,
     OF_CERTIFICATES,
