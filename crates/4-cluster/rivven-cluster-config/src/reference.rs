@@ -25,11 +25,10 @@ pub fn settings_reference() -> Vec<SettingRow> {
     let rows = settings.map(|setting| {
         let name = setting.path.get(1..).unwrap_or_default().join(".");
         let range = RANGES.into_iter().find(|(ranged, _)| *ranged == name);
-        let values = match (setting.key.values, range) {
-            (Some(values), _) => values.to_owned(),
-            (None, Some((_, range))) if *range.end() == u64::MAX => format!("{} or more", range.start()),
-            (None, Some((_, range))) => format!("{} to {}", range.start(), range.end()),
-            (None, None) => (setting.expected)(),
+        let values = match range {
+            _ if !setting.key.values.is_empty() => setting.key.values.to_owned(),
+            Some((_, range)) => format!("{} to {}", range.start(), range.end()),
+            None => (setting.expected)(),
         };
         SettingRow {
             name,

@@ -6,9 +6,12 @@ use rivven_raft::{
     monitoring::{CommandObserver, ObservedCommand, ObservedResult, OwnChange},
 };
 use rivven_transport::identity::Rights;
-use rivven_types::{codes, internal::encoding};
+use rivven_types::internal::encoding;
 
 use super::{AuditEntry, AuditLog, AuditOutcome, actions};
+
+/// Code of an entry whose comparison has failed. For the caller that is a result, and no error.
+const CONDITION_NOT_MET: &str = "condition-not-met";
 
 impl CommandObserver for AuditLog {
     fn observes_applied(&self) -> bool {
@@ -58,7 +61,7 @@ impl AuditLog {
             };
             let outcome = match &result {
                 Some(KvResponse::Refused(refusal)) => AuditOutcome::refused(&refusal.code),
-                Some(KvResponse::Conflict { .. }) => AuditOutcome::Failed(codes::CONDITION_NOT_MET.into()),
+                Some(KvResponse::Conflict { .. }) => AuditOutcome::Failed(CONDITION_NOT_MET.to_owned()),
                 _ => outcome.clone(),
             };
             match op {
