@@ -13,6 +13,7 @@ mod help;
 mod kv;
 mod output;
 mod partitions;
+mod paths;
 mod run;
 mod runtime;
 mod snapshot;

@@ -68,6 +68,11 @@ pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| printable(&value.to_string()))
 }
 
+/// Prints a line to standard error, apart from the result of the command. A lost line does not fail the command.
+pub(crate) fn remark(text: &str) {
+    let _ = writeln!(io::stderr(), "{}", printable(text));
+}
+
 /// Standard output of a command.
 ///
 /// Keeps the first write error until the end of the command, and writes nothing after it.

@@ -33,6 +33,7 @@ use super::{
     backup::proof::ProofArgs,
     failure::{Failure, not_written},
     output::{Output, printable, progress::Progress},
+    paths::{directory, is_standard},
     runtime::block_on,
 };
 
@@ -94,7 +95,7 @@ pub(crate) struct RestoreArgs {
 
 pub(crate) fn run(command: SnapshotCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
-        SnapshotCommand::Save { file, source, .. } if pipe::is_standard(&file) => pipe::save(&source),
+        SnapshotCommand::Save { file, source, .. } if is_standard(&file) => pipe::save(&source),
         SnapshotCommand::Save { file, force, source } => save(&file, force, &source, out),
         SnapshotCommand::Verify { file, origin } => {
             let report = pipe::read_backup(&file, pipe::temporary_file, |path| Ok(origin.verify(path)?))?;
@@ -172,11 +173,6 @@ fn finish(partial: NamedTempFile, target: &Path) -> Result<(), Failure> {
     let renamed = partial.persist(target).map_err(|error| error.error);
     let synced = renamed.and_then(|_| disk::sync_dir(directory(target)));
     synced.map_err(|error| not_written(target, &error))
-}
-
-fn directory(file: &Path) -> &Path {
-    let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty());
-    parent.unwrap_or(Path::new("."))
 }
 
 fn restore(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {

@@ -1,7 +1,7 @@
 //! `rivven-node token`: named tokens for the HTTP API of all nodes.
 
 use std::{
-    io::{self, Write as _},
+    io::Write as _,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -16,7 +16,8 @@ use super::{
     args::{AskArgs, ChangeArgs, duration},
     cert::holder::{key_prefix, label},
     failure::{Failure, not_written},
-    output::{Output, printable, table},
+    output::{Output, printable, remark, table},
+    paths::{directory, is_standard},
 };
 
 #[derive(Debug, Subcommand)]
@@ -96,7 +97,7 @@ fn create(args: CreateArgs, out: &mut Output) -> Result<(), Failure> {
         write: args.write,
     };
     // Created first, because a token that cannot be written would be lost.
-    let file = args.out.as_deref().filter(|path| path.as_os_str() != "-");
+    let file = args.out.as_deref().filter(|path| !is_standard(path));
     let file = file.map(NewFile::create).transpose()?;
     let made = args.ask.ask(async |client| {
         client
@@ -108,12 +109,10 @@ fn create(args: CreateArgs, out: &mut Output) -> Result<(), Failure> {
     let until = date_text(made.expires_s);
     let Some(file) = file else {
         out.done(&made, &made.token);
-        // The token is the result of the command; this hint may be lost.
-        let _ = writeln!(
-            io::stderr(),
+        remark(&format!(
             "token {} is valid until {until} and is not shown again; keep it like a password",
             made.name
-        );
+        ));
         return Ok(());
     };
     let written = Written {
@@ -153,10 +152,9 @@ impl<'a> NewFile<'a> {
             let cause = format!("{} exists", path.display());
             return Err(Failure::new(codes::FILE_EXISTS, cause).with_remedy("choose another name"));
         }
-        let dir = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         let mut new = tempfile::Builder::new();
         new.prefix(path.file_name().unwrap_or_default()).rand_bytes(0);
-        let file = new.tempfile_in(dir.unwrap_or(Path::new(".")));
+        let file = new.tempfile_in(directory(path));
         let file = file.map_err(|error| not_written(path, &error))?;
         Ok(Self { path, file })
     }

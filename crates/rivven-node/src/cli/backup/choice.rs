@@ -10,7 +10,7 @@ use rivven_cluster::{
 };
 
 use super::directory::Series;
-use crate::cli::streams::records::common::remark;
+use crate::cli::output::remark;
 
 /// Intact backup that is the newest of one history of a series.
 struct Candidate<'a> {

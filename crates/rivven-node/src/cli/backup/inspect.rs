@@ -17,9 +17,9 @@ use super::directory::{Directory, Series};
 use crate::cli::{
     args::origin::OriginArgs,
     failure::Failure,
-    output::{Output, counted, joined, or_dash, printable, table},
+    output::{Output, counted, joined, or_dash, printable, remark, table},
     status::text::ago,
-    streams::records::common::{remark, with_progress},
+    streams::records::common::with_progress,
 };
 
 /// Versions of the keys, or of one state, service or topic.

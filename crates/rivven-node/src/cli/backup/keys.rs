@@ -13,8 +13,7 @@ use super::{choice, directory::Directory};
 use crate::cli::{
     failure::Failure,
     kv::dump::OWN_KEYS,
-    output::{counted, joined},
-    streams::records::common::remark,
+    output::{counted, joined, remark},
 };
 
 /// Earlier backups are loaded for a comparison until they add up to this size, so that a restore does not wait for long.

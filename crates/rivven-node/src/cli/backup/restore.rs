@@ -18,10 +18,10 @@ use super::{
 };
 use crate::cli::{
     failure::Failure,
-    output::{Output, counted, joined, printable},
+    output::{Output, counted, joined, printable, remark},
     snapshot::target::{Target, origin_warning},
     streams::records::{
-        common::{Session, remark, with_progress},
+        common::{Session, with_progress},
         restore::{self as records, Caller},
     },
 };

@@ -23,10 +23,11 @@ use crate::{
         args::ChangeArgs,
         failure::Failure,
         kv::connection::ConnectArgs,
-        output::{Output, counted},
+        output::{Output, counted, remark},
+        paths::is_standard,
         snapshot::source::SNAPSHOT_TIME,
         streams::records::{
-            common::{Session, TopicRow, is_standard, remark, show_topics, with_progress},
+            common::{Session, TopicRow, show_topics, with_progress},
             save::{self as records, JobArgs},
         },
     },

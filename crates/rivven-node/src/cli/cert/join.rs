@@ -1,10 +1,6 @@
 //! `rivven-node cert join-token` and `cert join`: obtain a node's certificate without copying keys between machines.
 
-use std::{
-    io::{self, Write as _},
-    path::Path,
-    time::Duration,
-};
+use std::{io, path::Path, time::Duration};
 
 use clap::Args;
 use rivven_admin::internal::{Json, MakeJoinTokenBody, ops};
@@ -16,7 +12,7 @@ use rivven_cluster::{
 use crate::cli::{
     args::{ChangeArgs, duration},
     failure::Failure,
-    output::Output,
+    output::{Output, remark},
     runtime::block_on,
     typed::read_text,
 };
@@ -46,14 +42,10 @@ pub(crate) fn token(args: &JoinTokenArgs, out: &mut Output) -> Result<(), Failur
         .ask
         .ask(async |client| client.send(ops::CreateJoinToken { body }).await)?;
     out.done(&made, &made.token);
-    // The token is the result of the command; this hint may be lost.
-    let _ = writeln!(
-        io::stderr(),
+    remark(&format!(
         "token {} lets node {} get its certificate once, within {:?}; hand it over like a password",
-        made.id,
-        made.node,
-        args.ttl
-    );
+        made.id, made.node, args.ttl
+    ));
     Ok(())
 }
 

@@ -1,9 +1,6 @@
 //! `rivven-node kv export`.
 
-use std::{
-    io::{self, Write as _},
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use rivven_cluster::{Consistency, advice::shell_quoted, keys::KeyRange, offline};
@@ -16,9 +13,9 @@ use super::{
 use crate::cli::{
     backup::{directory::Directory, keys::user_keys, proof::ProofArgs},
     failure::Failure,
-    output::{Output, counted},
+    output::{Output, counted, remark},
     runtime::block_on,
-    streams::records::{common::remark, restore::time_ms},
+    streams::records::restore::time_ms,
 };
 
 /// Maximum number of keys that one read fetches.
@@ -81,10 +78,9 @@ pub(super) fn run(args: &ExportArgs, out: &mut Output) -> Result<(), Failure> {
         out.json_line(&line);
     }
     if leased > 0 {
-        let _ = writeln!(
-            io::stderr(),
+        remark(&format!(
             "keys with a lease or a time to live, which are left out: {leased}"
-        );
+        ));
     }
     Ok(())
 }

@@ -15,9 +15,9 @@ use super::{
 };
 use crate::cli::{
     failure::Failure,
-    output::{Output, counted, printable},
+    output::{Output, counted, printable, remark},
+    paths::is_standard,
     runtime::block_on,
-    streams::records::common::remark,
     typed::read_text,
 };
 
@@ -185,7 +185,7 @@ fn check(dump: &Dump, args: &ImportArgs) -> Result<(), Failure> {
 }
 
 fn read(args: &ImportArgs) -> Result<Dump, String> {
-    let text = match args.file.as_os_str() == "-" {
+    let text = match is_standard(&args.file) {
         true => read_text(io::stdin(), MAX_INPUT_BYTES),
         false => File::open(&args.file).and_then(|file| read_text(file, MAX_INPUT_BYTES)),
     };

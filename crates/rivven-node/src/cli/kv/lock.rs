@@ -2,7 +2,7 @@
 
 mod child;
 
-use std::{collections::BTreeMap, io::Write as _, process::Command, time::Duration};
+use std::{collections::BTreeMap, process::Command, time::Duration};
 
 use clap::Args;
 use rivven_cluster::{ElectionGuard, Kv, LockGuard, WriteError, locks::LockError};
@@ -17,7 +17,7 @@ use crate::{
     cli::{
         args::duration,
         failure::Failure,
-        output::{Output, printable},
+        output::{Output, remark},
         runtime::block_on,
     },
     signal::Stop,
@@ -196,8 +196,7 @@ fn run(
             let ended = hold(args, &held, &mut stop, out).await;
             // If the release fails, the lock is free after its time to live.
             if let Err(error) = held.release().await {
-                let cause = printable(&error.to_string());
-                let _ = writeln!(std::io::stderr(), "the release was not confirmed: {cause}");
+                remark(&format!("the release was not confirmed: {error}"));
             }
             ended
         })
@@ -213,10 +212,7 @@ async fn queue(
     loop {
         match acquire(kv.clone()).await {
             Err(LockError::Lost(_)) => {
-                let _ = writeln!(
-                    std::io::stderr(),
-                    "the place in the queue has expired; waiting again, at its end"
-                );
+                remark("the place in the queue has expired; waiting again, at its end");
                 tokio::time::sleep(REQUEUE_PAUSE).await;
             }
             acquired => return acquired,

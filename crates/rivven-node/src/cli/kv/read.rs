@@ -1,7 +1,5 @@
 //! `rivven-node kv get` and `watch`.
 
-use std::io::Write as _;
-
 use clap::Args;
 use comfy_table::Table;
 use rivven_admin::internal::{ChangesBody, KeyBody};
@@ -14,7 +12,7 @@ use super::connection::{ConnectArgs, connect, no_such_key, with_kv};
 use crate::{
     cli::{
         failure::Failure,
-        output::{Output, is_unprintable, printable, table},
+        output::{Output, is_unprintable, printable, remark, table},
         runtime::block_on,
     },
     signal::Stop,
@@ -117,12 +115,7 @@ pub(super) async fn watch(args: WatchArgs, out: &mut Output) -> Result<(), Failu
             Ok(KvUpdate::Changes { events }) => events.iter().for_each(|event| out.line(changed(event))),
             Ok(_) => {}
             Err(KvWatchError::Lost { cause, .. }) => {
-                // A lost standard error does not end the watch.
-                let _ = writeln!(
-                    std::io::stderr(),
-                    "the watch receives no changes: {}; retrying",
-                    printable(&cause.to_string())
-                );
+                remark(&format!("the watch receives no changes: {cause}; retrying"));
             }
             Err(error) => return Err(Failure::of(&error)),
         }

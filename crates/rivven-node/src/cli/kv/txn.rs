@@ -2,7 +2,7 @@
 
 mod syntax;
 
-use std::io::{self, Write as _};
+use std::io;
 
 use clap::Args;
 use rivven_admin::internal::KeyBody;
@@ -18,7 +18,12 @@ use super::{
     connection::{ConnectArgs, write_once},
     read::entry_table,
 };
-use crate::cli::{failure::Failure, output::Output, runtime::block_on, typed::read_text};
+use crate::cli::{
+    failure::Failure,
+    output::{Output, remark},
+    runtime::block_on,
+    typed::read_text,
+};
 
 /// Longest text of operations from standard input, in bytes.
 const MAX_INPUT: u64 = 8 << 20;
@@ -128,8 +133,7 @@ fn cut_short(results: &[KvOpResult]) -> Vec<String> {
 
 fn show(done: &KvCommitted, out: &mut Output) {
     for warning in cut_short(&done.results) {
-        // Standard error, so that JSON stays whole. The transaction is done even if the warning cannot be written.
-        let _ = writeln!(io::stderr(), "warning: {warning}");
+        remark(&format!("warning: {warning}"));
     }
     let results = done.results.iter().map(|result| match result {
         KvOpResult::Deleted { deleted, .. } => ResultBody::Deleted(*deleted),

@@ -12,13 +12,12 @@ use tempfile::NamedTempFile;
 
 use super::source::SourceArgs;
 use crate::cli::{
-    failure::Failure, output::progress::Progress, runtime::block_on, streams::records::save::STANDARD_OUTPUT,
+    failure::Failure,
+    output::{progress::Progress, remark},
+    paths::is_standard,
+    runtime::block_on,
+    streams::records::save::STANDARD_OUTPUT,
 };
-
-/// Whether `file` stands for standard input or output.
-pub(super) fn is_standard(file: &Path) -> bool {
-    file.as_os_str() == "-"
-}
 
 /// Writes a backup to standard output, without a file, and compares its checksum with that of the node.
 pub(super) fn save(source: &SourceArgs) -> Result<(), Failure> {
@@ -50,11 +49,9 @@ pub(super) fn save(source: &SourceArgs) -> Result<(), Failure> {
         }
         let bytes = stream.total_bytes;
         let last = stream.last_index;
-        // The backup is complete without this line.
-        let _ = writeln!(
-            io::stderr(),
+        remark(&format!(
             "saved {bytes} bytes up to entry {last}, CRC32C {checksum:08x}"
-        );
+        ));
         Ok(())
     })?;
     source.note(Path::new(STANDARD_OUTPUT), &BackupRun::now(None));

@@ -18,6 +18,7 @@ use crate::cli::{
     args::ChangeArgs,
     failure::{Failure, not_written},
     output::Output,
+    paths::is_standard,
 };
 
 /// Extensions of compressed files. They are refused as names of the archive, which is not compressed.
@@ -34,7 +35,7 @@ pub(crate) struct DebugArgs {
 }
 
 pub(crate) fn run(args: &DebugArgs, out: &mut Output) -> Result<(), Failure> {
-    let is_piped = args.out.as_deref() == Some(Path::new("-"));
+    let is_piped = args.out.as_deref().is_some_and(is_standard);
     if is_piped && out.is_terminal() {
         let cause = "an archive is not written to a terminal";
         let remedy = "name a file, or redirect the output, and leave out `-t` of ssh, docker or kubectl";

@@ -8,7 +8,10 @@ use std::{
 use rivven_types::codes;
 use tar::{Builder, EntryType, Header};
 
-use crate::cli::failure::{Failure, not_written};
+use crate::cli::{
+    failure::{Failure, not_written},
+    paths::directory,
+};
 
 /// Packs `files` below `folder`.
 pub(super) fn pack(folder: &str, files: &[(String, String)], now_s: u64) -> io::Result<Vec<u8>> {
@@ -28,12 +31,11 @@ pub(super) fn pack(folder: &str, files: &[(String, String)], now_s: u64) -> io::
 
 /// Writes `bytes` to the new file `target`, which only its owner may read. A failure leaves no file.
 pub(super) fn save(bytes: &[u8], target: &Path) -> Result<(), Failure> {
-    let parent = target.parent().filter(|parent| !parent.as_os_str().is_empty());
     let write = || {
         // A temporary file has mode 0600, and is deleted unless it is persisted.
         let mut partial = tempfile::Builder::new()
             .prefix(".rivven-debug-")
-            .tempfile_in(parent.unwrap_or(Path::new(".")))?;
+            .tempfile_in(directory(target))?;
         partial.write_all(bytes)?;
         partial.as_file().sync_all()?;
         partial.persist_noclobber(target).map_err(|failed| failed.error)

@@ -6,12 +6,7 @@
 //! The round's batches depend only on that file and the input, so a run after an interruption sends identical batches.
 //! If a partition already has a batch, it acknowledges the batch without storing it again.
 
-use std::{
-    collections::BTreeMap,
-    io::{self, Write as _},
-    path::Path,
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, path::Path, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -30,7 +25,7 @@ use super::{
 };
 use crate::cli::{
     failure::Failure,
-    output::{Output, counted},
+    output::{Output, counted, remark},
 };
 
 /// Time for which the import collects more records after it has read one. It then sends them together, as one batch per
@@ -147,11 +142,10 @@ impl Import<'_> {
             return Err(Failure::new(codes::UNKNOWN_OUTCOME, cause).with_remedy(remedy));
         }
         self.require_stored(&round, errors)?;
-        let _ = writeln!(
-            io::stderr(),
+        remark(&format!(
             "going on after {}",
             counted(end.records, "stored record")
-        );
+        ));
         Ok(())
     }
 

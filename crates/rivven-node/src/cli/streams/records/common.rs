@@ -25,7 +25,8 @@ use crate::{
         args::ChangeArgs,
         failure::Failure,
         kv::connection::{ConnectArgs, connect_with},
-        output::{Output, printable, table},
+        output::{Output, printable, remark, table},
+        paths::is_standard,
         run::dev,
         runtime::block_on,
     },
@@ -36,11 +37,6 @@ use crate::{
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time between two progress lines when standard error is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Whether `path` stands for standard input or output.
-pub(crate) fn is_standard(path: &Path) -> bool {
-    path.as_os_str() == "-"
-}
 
 /// Whether `path` is a stream with a single backup, and not a directory of backups.
 pub(crate) fn is_stream(path: &Path) -> bool {
@@ -149,11 +145,6 @@ pub(crate) fn with_progress<T>(verb: &str, work: impl FnOnce(&Progress) -> T) ->
         work(&progress)
     });
     (result, progress)
-}
-
-/// Prints a line to standard error, which keeps it separate from the command's result.
-pub(crate) fn remark(text: &str) {
-    let _ = writeln!(io::stderr(), "{}", printable(text));
 }
 
 /// Prints all `errors` but the last, and returns the last error with `advice`. Succeeds if there are no errors.

@@ -6,8 +6,8 @@ use rivven_backup::{Archive, Omission, Selection};
 use rivven_cluster::{advice::shell_quoted, identity::date_text};
 use rivven_types::codes;
 
-use super::common::{is_standard, open, remark};
-use crate::cli::failure::Failure;
+use super::common::open;
+use crate::cli::{failure::Failure, output::remark, paths::is_standard};
 
 /// Compares the chosen backup with the earlier ones.
 pub(super) struct Comparison<'a> {

@@ -13,10 +13,10 @@ use rivven_group::Groups;
 use rivven_types::{codes, internal::size};
 
 use super::{
-    common::{Session, remark},
+    common::Session,
     target::{Action, Target},
 };
-use crate::cli::failure::Failure;
+use crate::cli::{failure::Failure, output::remark};
 
 pub(super) const RETENTION_TIME: &str = "retention-time";
 const RETENTION_SIZE: &str = "retention-size";

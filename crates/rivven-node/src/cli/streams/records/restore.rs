@@ -10,13 +10,17 @@ use rivven_types::codes;
 use serde_json::json;
 
 use super::{
-    common::{Session, TopicRow, fail_with_any, is_standard, open, remark, show_topics, with_progress},
+    common::{Session, TopicRow, fail_with_any, open, show_topics, with_progress},
     lacks::Comparison,
     obstacles::{self, Defaults, RETENTION_TIME},
     target::{Planner, Target, TargetArgs},
 };
 use crate::cli::{
-    backup::proof::ProofArgs, failure::Failure, kv::connection::ConnectArgs, output::Output,
+    backup::proof::ProofArgs,
+    failure::Failure,
+    kv::connection::ConnectArgs,
+    output::{Output, remark},
+    paths::is_standard,
     streams::place::Place,
 };
 

@@ -17,8 +17,14 @@ use rivven_cluster::{
 use rivven_types::{codes, internal::size};
 use serde_json::json;
 
-use super::common::{Session, TopicRow, fail_with_any, is_standard, remark, show_topics, with_progress};
-use crate::cli::{args::duration, failure::Failure, kv::connection::ConnectArgs, output::Output};
+use super::common::{Session, TopicRow, fail_with_any, show_topics, with_progress};
+use crate::cli::{
+    args::duration,
+    failure::Failure,
+    kv::connection::ConnectArgs,
+    output::{Output, remark},
+    paths::is_standard,
+};
 
 /// Place that the cluster notes for a backup to standard output.
 pub(crate) const STANDARD_OUTPUT: &str = "/dev/stdout";
