@@ -28,7 +28,8 @@ pub use command::{
 };
 pub use history::{MAX_HISTORY_BYTES, MAX_HISTORY_EVENTS};
 pub use lease::{MAX_LEASE_KEYS, MAX_LEASE_TTL_MS, MAX_LEASES, MIN_LEASE_TTL_MS};
-pub use owner::{KEY_OVERHEAD_BYTES, KvUse, MAX_OWNERS, OTHERS};
+pub use owner::KvUse;
+#[doc(hidden)]
 pub use query::key_use::KeyUse;
 pub use query::{KvAnswer, KvPage, KvQuery};
 pub use quota::KvQuotas;

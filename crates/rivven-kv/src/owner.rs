@@ -10,13 +10,13 @@ use crate::{
 };
 
 /// Bytes counted per key in addition to key and value: about the memory that a node needs for it.
-pub const KEY_OVERHEAD_BYTES: u64 = 160;
+pub(crate) const KEY_OVERHEAD_BYTES: u64 = 160;
 
 /// Maximum number of owners that are counted separately. Further ones share the use and the quota of [`OTHERS`].
-pub const MAX_OWNERS: usize = 10_000;
+pub(crate) const MAX_OWNERS: usize = 10_000;
 
 /// Name under which owners beyond [`MAX_OWNERS`] are counted.
-pub const OTHERS: &str = "others";
+const OTHERS: &str = "others";
 
 /// Number of an owner. 0 is nobody: members of the cluster, and state from before owners were recorded.
 pub(crate) type OwnerId = u32;
@@ -26,7 +26,7 @@ pub(crate) type OwnerId = u32;
 pub struct KvUse {
     /// Number of keys.
     pub keys: u64,
-    /// Bytes of keys and values, plus [`KEY_OVERHEAD_BYTES`] per key.
+    /// Bytes of keys and values, plus 160 per key.
     pub bytes: u64,
     /// Number of leases.
     pub leases: u64,

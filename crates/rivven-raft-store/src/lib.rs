@@ -18,12 +18,16 @@ mod simulated;
 mod snapshot;
 
 pub use codec::{CodecError, EntryCodec, FieldReader, put_bytes, put_u64};
+#[doc(hidden)]
 pub use disk_reserve::DiskReserve;
+#[doc(hidden)]
 pub use disk_usage::DiskUsage;
 pub use error::StoreError;
+#[doc(hidden)]
+pub use log::{LogActivity, LogCondition, verify_each, verify_salvage};
 pub use log::{
-    LogActivity, LogCondition, LogMonitor, LogOptions, LogOwner, LogReport, RedbLogReader, RedbLogStore,
-    WriterMode, inspect, is_refillable, metrics::METRICS, salvage, verify, verify_each, verify_salvage,
+    LogMonitor, LogOptions, LogOwner, LogReport, RedbLogReader, RedbLogStore, WriterMode, inspect,
+    is_refillable, metrics::METRICS, salvage, verify,
 };
 pub use mem::MemLogStore;
 pub use membership::{get_membership, put_membership};
@@ -36,6 +40,8 @@ pub use record::Record;
 pub use redb;
 pub use simulated::{DiskPace, DiskStats, SimulatedDisk};
 pub use snapshot::{
-    DamagedSnapshot, SNAPSHOT_END_BYTES, SnapshotContent, SnapshotError, SnapshotFile, SnapshotGap,
-    SnapshotReceiver, SnapshotStore, SnapshotTransfer, Trailer, write_snapshot,
+    DamagedSnapshot, SnapshotContent, SnapshotError, SnapshotFile, SnapshotGap, SnapshotReceiver,
+    SnapshotStore, SnapshotTransfer,
 };
+#[doc(hidden)]
+pub use snapshot::{SNAPSHOT_END_BYTES, Trailer, write_snapshot};

@@ -70,7 +70,9 @@ pub mod sessions {
 
 /// Joining, changes of the members, and transfers of the leadership.
 pub mod membership {
-    pub use crate::node::membership::{JoinAs, MemberChanged, ask_to_join};
+    #[doc(hidden)]
+    pub use crate::node::membership::ask_to_join;
+    pub use crate::node::membership::{JoinAs, MemberChanged};
     pub use rivven_raft_client::{
         MemberError, MemberOptions, TransferError,
         system::membership::{
@@ -88,14 +90,15 @@ pub mod features {
     pub use rivven_raft_client::{BASE_LEVEL, FinalizeError, MAX_FEATURES, RIVVEN_FEATURE, RIVVEN_LEVEL};
 }
 
-/// The data directory of a node, its space, and a simulated disk.
+/// The data directory of a node, and a simulated disk.
 pub mod storage {
     pub use crate::snapshots::rate::MIN_SNAPSHOT_RATE;
     pub use rivven_raft_client::StorageError;
     pub use rivven_raft_store::{
-        DiskPace, DiskReserve, DiskStats, DiskUsage, LogActivity, NodeDir, NodeDirError, PartialDir,
-        SimulatedDisk, SnapshotError, StoreError,
+        DiskPace, DiskStats, NodeDir, NodeDirError, PartialDir, SimulatedDisk, SnapshotError, StoreError,
     };
+    #[doc(hidden)]
+    pub use rivven_raft_store::{DiskReserve, DiskUsage, LogActivity};
 }
 
 /// Backups and their restore, checks of a stopped node, and the recovery of a lost quorum.
@@ -109,12 +112,15 @@ pub mod recovery {
     pub use rivven_raft_client::{MAX_REFOUNDINGS, REFOUNDING_GAP, Refounding, RefoundingCause};
 }
 
-/// Watches of [`RaftStatus`], metrics, digests of replicas, and observers of applied commands.
+/// Watches of [`RaftStatus`], metrics, and digests of replicas.
 pub mod monitoring {
     pub use crate::metrics::METRICS;
+    #[doc(hidden)]
     pub use crate::node::outcomes::{Outcomes, RequestOutcomes};
     pub use crate::status::{Leadership, NoLeader, RaftWatch, StatusChange, StatusUpdate};
-    pub use rivven_raft_client::{CommandObserver, Digest, ObservedCommand, ObservedResult, OwnChange};
+    pub use rivven_raft_client::Digest;
+    #[doc(hidden)]
+    pub use rivven_raft_client::{CommandObserver, ObservedCommand, ObservedResult, OwnChange};
     pub use rivven_raft_store::METRICS as LOG_METRICS;
 }
 

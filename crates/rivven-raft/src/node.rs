@@ -263,6 +263,7 @@ impl<S: StateMachine> RaftNode<S> {
     /// members that have answered none since the election. A member whose disk is slow or full may answer late or
     /// never.
     #[must_use]
+    #[doc(hidden)]
     pub fn heartbeat_ages(&self) -> BTreeMap<NodeId, Duration> {
         self.inner().source.heartbeat_ages()
     }
@@ -270,12 +271,14 @@ impl<S: StateMachine> RaftNode<S> {
     /// Writes of this node's log in progress, to notice a disk that does not answer. Get it anew for each look: the log
     /// is opened again after a full disk.
     #[must_use]
+    #[doc(hidden)]
     pub fn log_activity(&self) -> LogActivity {
         self.inner().write_metrics.log().clone()
     }
 
     /// Latency and failures of the recent writes and reads through this node.
     #[must_use]
+    #[doc(hidden)]
     pub fn outcomes(&self) -> Outcomes {
         let node = self.inner();
         let term = node.source.term();
@@ -292,6 +295,7 @@ impl<S: StateMachine> RaftNode<S> {
     ///
     /// Committed entries wait about a second for them, so one that is dead or far behind slows bulk writers to about
     /// one proposal per second. Leave those out, and call this regularly: the node forgets it when it reopens its log.
+    #[doc(hidden)]
     pub fn pace_by(&self, followers: BTreeSet<NodeId>) {
         if let Some(core) = self.inner().core.get() {
             core.pacing.await_followers(followers);
@@ -339,6 +343,7 @@ impl<S: StateMachine> RaftNode<S> {
 
     /// Reports the commands of clients and operators, and the changes that this node makes as the leader, to `observer`
     /// from then on. Only the first call has an effect.
+    #[doc(hidden)]
     pub fn observe_commands(&self, observer: Arc<dyn CommandObserver>) {
         let _ = self.inner().driver.observer.set(observer);
     }

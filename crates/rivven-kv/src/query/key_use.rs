@@ -31,6 +31,7 @@ impl KvCommand {
     /// Keys that the command reads or changes. `None` if they depend on the state of the store, as for a lease that is
     /// revoked.
     #[must_use]
+    #[doc(hidden)]
     pub fn key_uses(&self) -> Option<Vec<KeyUse>> {
         match self {
             Self::Put { key, .. } | Self::Delete { key } | Self::Cas { key, .. } => {
@@ -62,6 +63,7 @@ impl KvTxn {
 impl KvStore {
     /// Keys that an encoded [`KvQuery`] reads. `None` if it cannot be decoded.
     #[must_use]
+    #[doc(hidden)]
     pub fn keys_of_query(query: &[u8]) -> Option<Vec<KeyUse>> {
         if let Some(query) = PredecessorQuery::decode(query) {
             return Some(vec![KeyUse::read(query.range)]);

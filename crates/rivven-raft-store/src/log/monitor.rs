@@ -23,6 +23,7 @@ impl<C: RaftTypeConfig> LogMonitor<C> {
 
     /// Writes in progress, to notice a disk that does not answer.
     #[must_use]
+    #[doc(hidden)]
     pub fn activity(&self) -> LogActivity {
         self.shared.activity.clone()
     }

@@ -55,6 +55,7 @@ impl<C: RaftTypeConfig> SnapshotFile<C> {
     ///
     /// # Errors
     /// Disk I/O errors.
+    #[doc(hidden)]
     pub fn trailer(&self) -> io::Result<Option<Trailer>> {
         let last = (SUFFIX_BYTES + SNAPSHOT_END_BYTES) as u64;
         let Some(suffix_at) = self.transfer_len().checked_sub(last) else {

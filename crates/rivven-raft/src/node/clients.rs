@@ -130,6 +130,7 @@ impl<S: StateMachine> RaftNode<S> {
     }
 
     /// Number of open sessions of each client that has any.
+    #[doc(hidden)]
     pub async fn client_sessions(&self) -> BTreeMap<String, usize> {
         let shared = &self.inner().shared;
         let read = shared.read_system(|system| {

@@ -33,7 +33,7 @@ pub struct ClientCommand {
 
 impl ClientCommand {
     /// Level of the feature `rivven` from which on leases and sessions belong to the client that has opened them.
-    pub const OWN_LEASES_LEVEL: u32 = 5;
+    pub(crate) const OWN_LEASES_LEVEL: u32 = 5;
 
     /// Splits the body of a command in the namespace of clients; `None` if it is malformed.
     pub fn decode(body: &Bytes) -> Option<Self> {

@@ -3,6 +3,7 @@
 use proptest::{option, sample::select};
 
 use super::*;
+use crate::owner::{KEY_OVERHEAD_BYTES, MAX_OWNERS};
 
 /// Owners of keys and leases as a simple observer of the store sees them.
 #[derive(Clone, Debug, Default, PartialEq)]
