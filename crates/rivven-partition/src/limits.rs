@@ -57,27 +57,27 @@ pub const MAX_BATCH_BYTES: usize = 3 << 20;
 pub const HISTORY_COMMANDS: usize = 1_024;
 
 /// Maximum number of changes in one page of the history, unless a single command makes more.
-pub const HISTORY_KEYS: usize = 65_536;
+pub(crate) const HISTORY_KEYS: usize = 65_536;
 
 /// Maximum number of recorded unclean elections; the oldest are dropped.
-pub const MAX_UNCLEAN_RECORDS: usize = 256;
+pub(crate) const MAX_UNCLEAN_RECORDS: usize = 256;
 
 /// Maximum length of the reason for an unclean election, in bytes; a longer one is refused.
 pub const MAX_REASON_LEN: usize = 256;
 
 /// Maximum number of partitions that one call of [`reconcile`](crate::reconcile) changes. The next call handles the
 /// rest. Leaderless partitions come first.
-pub const MAX_CHANGES_PER_RECONCILE: usize = 65_536;
+pub(crate) const MAX_CHANGES_PER_RECONCILE: usize = 65_536;
 
 /// Maximum number of nodes whose status one call of [`reconcile`](crate::reconcile) changes. The next call handles the
 /// rest.
-pub const MAX_STATUS_CHANGES_PER_RECONCILE: usize = 1_024;
+pub(crate) const MAX_STATUS_CHANGES_PER_RECONCILE: usize = 1_024;
 
 /// Maximum number of leaderships that one call of [`reconcile`](crate::reconcile) moves for balance.
-pub const MAX_LEADER_MOVES_PER_RECONCILE: usize = 1_024;
+pub(crate) const MAX_LEADER_MOVES_PER_RECONCILE: usize = 1_024;
 
 /// Imbalance in number of leaders that is always tolerated, whatever the mean.
-pub const LEADER_IMBALANCE_MIN: u64 = 2;
+pub(crate) const LEADER_IMBALANCE_MIN: u64 = 2;
 
 /// Default lease of partition leaders in ms, until the controller records a [`LeaderLease`](crate::LeaderLease).
 pub const LEADER_LEASE_MS: u64 = 2_000;
@@ -86,10 +86,10 @@ pub const LEADER_LEASE_MS: u64 = 2_000;
 pub const MAX_LEADER_LEASE_MS: u64 = 600_000;
 
 /// Time in ms after a failure within which another failure counts as flapping.
-pub const FLAP_MEMORY_MS: u64 = 3_600_000;
+pub(crate) const FLAP_MEMORY_MS: u64 = 3_600_000;
 
 /// Maximum number of counted flaps. Each doubles the time that the node must be back before it gets leaders.
 pub const MAX_FLAPS: u32 = 6;
 
 /// Maximum number of flaps that delay rebuilding replicas. Each doubles the delay, up to eightfold.
-pub const MAX_REBUILD_FLAPS: u32 = 3;
+pub(crate) const MAX_REBUILD_FLAPS: u32 = 3;

@@ -222,8 +222,7 @@ impl PartitionMap {
         self.requires_majorities
     }
 
-    /// Recorded lease of partition leaders. `None` until level 2 of the feature `rivven` is finalised and the
-    /// controller has recorded it.
+    /// Recorded lease of partition leaders. `None` until the controller has recorded it.
     #[must_use]
     pub fn leader_lease(&self) -> Option<LeaderLease> {
         self.level2.as_ref().map(|level2| level2.lease)

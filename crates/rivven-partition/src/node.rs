@@ -108,7 +108,7 @@ pub struct Node {
     pub weight_override: Option<u16>,
     /// Time at which it was last found down, in milliseconds of the controller's wall clock; 0 if never.
     pub last_down_ms: u64,
-    /// Number of consecutive failures within [`FLAP_MEMORY_MS`](crate::FLAP_MEMORY_MS) of the previous one, at most
+    /// Number of consecutive failures within an hour of the previous one, at most
     /// [`MAX_FLAPS`](crate::MAX_FLAPS).
     pub flaps: u32,
     /// Previous data directories of this node id, oldest first.
