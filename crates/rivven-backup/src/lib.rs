@@ -1,11 +1,4 @@
-//! Backups of records.
-//!
-//! | Task | Start with |
-//! |---|---|
-//! | Save on the schedule of a node | [`schedule`] |
-//! | Save to a directory or a stream | [`Backups::save`], [`Backups::save_to`] |
-//! | List and verify without a cluster | [`list`], [`verify`], [`Archive`] |
-//! | Restore | [`Backups::restore`] |
+//! Backups of records. A program calls [`schedule`]; the commands of `rivven-node` do the rest.
 //!
 #![doc = include_str!("../README.md")]
 
@@ -25,17 +18,22 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use archive::{Archive, Selection};
-pub use backups::Backups;
-pub use directory::{Listed, list, verify};
-pub use error::ArchiveError;
-pub use manifest::{SavedPartition, SavedTopic, TopicInfo};
-pub use omission::Omission;
-pub use options::SaveOptions;
-pub use progress::Progress;
-pub use restore::{RestoreTarget, RestoredTopic};
-pub use save::Saved;
 pub use scheduled::schedule;
+
+// For the commands of `rivven-node`.
+#[doc(hidden)]
+pub use self::{
+    archive::{Archive, Selection},
+    backups::Backups,
+    directory::{Listed, list, verify},
+    error::ArchiveError,
+    manifest::{SavedPartition, SavedTopic, TopicInfo},
+    omission::Omission,
+    options::SaveOptions,
+    progress::Progress,
+    restore::{RestoreTarget, RestoredTopic},
+    save::Saved,
+};
 
 /// Number of partitions that are copied at a time. Each partition holds a few chunks in memory.
 const AT_ONCE: usize = 8;

@@ -18,6 +18,7 @@ mod starts;
 mod window;
 
 pub use batch::{BatchConsumer, Event};
+#[doc(hidden)]
 pub use checkpoint::restored_offset;
 pub use consumer::{Consumer, Message};
 pub use delivery::{Delivery, Partition};

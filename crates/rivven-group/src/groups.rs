@@ -46,6 +46,7 @@ impl From<&Cluster> for Groups {
 impl Groups {
     /// Makes the handle of a node act for a caller: the keys that it writes count against that caller's quota.
     #[must_use]
+    #[doc(hidden)]
     pub fn on_behalf_of(&self, rights: Rights) -> Self {
         Self(Arc::new(self.0.on_behalf_of(rights)))
     }
@@ -76,6 +77,7 @@ impl Groups {
     /// Subscriptions and offsets of the groups whose names begin with `prefix`. Requires the permission to read
     /// `rivven/groups/PREFIX`.
     #[must_use]
+    #[doc(hidden)]
     pub fn scan(&self, prefix: &str) -> GroupScan {
         let mut scan = GroupScan::new(&self.0.kv, prefix, Consistency::Linearizable);
         // A prefix with a slash matches no group name, but would match the keys inside a group. Skip those keys.
@@ -221,6 +223,7 @@ impl Group {
     }
 
     /// Like [`Self::offsets`], with a result for each key. So a key that is no offset fails alone.
+    #[doc(hidden)]
     pub async fn each_offset(&self) -> Result<Vec<Result<(PartitionId, Offset), GroupError>>, GroupError> {
         let prefix = record::offsets_prefix(&self.name);
         let entries = self

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | Offer groups on a node | [`serve`] |
 //! | Work on a share of the partitions | [`Groups`], [`Group::join`], [`Claim`] |
-//! | List, describe, reset and delete groups | [`Groups::list`], [`Groups::scan`], [`Group`] |
+//! | List, describe, reset and delete groups | [`Groups::list`], [`Group`] |
 //! | Serve the consumers of another protocol | [`Group::heartbeat`] |
 //!
 #![doc = include_str!("../README.md")]
@@ -29,10 +29,9 @@ mod worker;
 #[doc(hidden)]
 pub use assign::assign_alike;
 pub use error::GroupError;
-pub use groups::{
-    Group, Groups, MemberInfo,
-    scan::{GroupInfo, GroupScan},
-};
+#[doc(hidden)]
+pub use groups::scan::{GroupInfo, GroupScan};
+pub use groups::{Group, Groups, MemberInfo};
 pub use service::{serve, state::METRICS};
 pub use types::{Assignment, MemberId, Offset, PartitionId, Subscription};
 pub use worker::{Worker, claim::Claim};

@@ -91,6 +91,7 @@ impl LogClient {
     ///
     /// # Errors
     /// The write has failed. A restricted client needs the permission to write `rivven/saved-records/`.
+    #[doc(hidden)]
     pub async fn note_backup(&self, topic: TopicId, time_ms: u64) -> Result<(), WriteError> {
         let key = format!("{SAVED_RECORDS}{}", topic.0);
         self.0

@@ -7,9 +7,7 @@
 //! | Append to a whole topic by key; read many partitions at once | [`Producer`], [`NewRecord`], [`Reader`] |
 //! | Put a protocol of your own in front | [`PartitionLog::append_numbered`], [`PartitionLog::read`] |
 //! | Store the batches yourself | [`LogStore`], [`conformance`] |
-//! | Back up and restore | the crate `rivven-backup`, which uses [`PartitionLog::read_batches`] and [`PartitionLog::restore`] |
-//! | Bring back records that an unclean election has overruled | [`SetAside`] |
-//! | Check, trim and salvage the store of a stopped node | [`offline`] |
+//! | Back up and restore | the crate `rivven-backup` |
 //! | Watch sizes and lag | [`METRICS`], [`LogObserver`] |
 #![doc = ""]
 #![doc = include_str!("../README.md")]
@@ -20,6 +18,7 @@ pub mod conformance;
 mod error;
 pub mod findings;
 mod node;
+#[doc(hidden)]
 pub mod offline;
 mod protocol;
 mod record;
@@ -29,13 +28,13 @@ mod store;
 mod wire;
 
 pub use batch::{Batch, MAX_RECORD_BYTES, Sequence};
-pub use client::{
-    Appended, Fetched, LogClient, PartitionLog, Producer, Reader, Receipt, Record, RestoredEpochs, Tail,
-};
+pub use client::{Appended, Fetched, LogClient, PartitionLog, Producer, Reader, Receipt, Record, Tail};
 pub use error::LogError;
 pub use node::{Log, LogObserver, LogOptions, METRICS, ReplicaStatus};
 pub use record::NewRecord;
 pub use segments::SegmentStore;
-pub use set_aside::SetAside;
 pub use store::{LogStore, Retention, StoredLog};
-pub use wire::RESTORING_SETTING;
+
+// For `rivven-backup` and the commands of `rivven-node`.
+#[doc(hidden)]
+pub use self::{client::RestoredEpochs, set_aside::SetAside, wire::RESTORING_SETTING};

@@ -32,8 +32,11 @@ mod wire;
 pub use builder::{StateBuilder, WithStates};
 pub use check::{CheckError, StateCheck};
 pub use error::StateError;
-pub use handle::{JsonHandle, Receipt, Replicated, StateAccess, Watch};
+#[doc(hidden)]
+pub use handle::JsonHandle;
+pub use handle::{Receipt, Replicated, StateAccess, Watch};
 pub use pin::{PinError, pin, pin_messages};
+#[doc(hidden)]
 pub use replica::{FileCheck, check_files};
 pub use state::{BoxError, Context, DiskState, EffectRun, Encoded, Messages, QueryView, State};
 pub use wire::Freshness;

@@ -29,6 +29,7 @@ impl PartitionLog {
     ///
     /// # Errors
     /// As [`Self::read`].
+    #[doc(hidden)]
     pub async fn read_batches(&self, offset: u64, max_bytes: usize) -> Result<Vec<Batch>, LogError> {
         let request = ReadRequest {
             target: self.link.target.clone(),
@@ -57,6 +58,7 @@ impl PartitionLog {
     /// # Errors
     /// [`LogError`], with the code `restore-conflict` if the batches do not continue the log. After any error, some of
     /// the batches may be stored, and it is safe to repeat the call.
+    #[doc(hidden)]
     pub async fn restore(
         &self,
         start: u64,

@@ -190,6 +190,7 @@ impl PartitionLog {
     ///
     /// # Errors
     /// As [`Self::read`].
+    #[doc(hidden)]
     pub async fn offset_at_time_within(&self, offsets: Range<u64>, time_ms: u64) -> Result<u64, LogError> {
         reader::offset_at_time(&self.link, offsets, time_ms).await
     }
@@ -202,6 +203,7 @@ impl PartitionLog {
     ///
     /// # Errors
     /// As [`Self::offsets`].
+    #[doc(hidden)]
     pub async fn deletable_offsets(&self) -> Result<Range<u64>, LogError> {
         match self.delete_before(u64::MAX).await {
             Err(LogError::OffsetOutOfRange { available, .. }) => Ok(available),
@@ -282,6 +284,7 @@ impl PartitionLog {
     ///
     /// # Errors
     /// As [`Self::offsets`]. The caller needs the permission to append.
+    #[doc(hidden)]
     pub async fn knows_any(&self, directories: &[InstanceId]) -> Result<bool, LogError> {
         let request = (self.link.target.clone(), directories.to_vec());
         let known = self

@@ -21,8 +21,8 @@ use crate::{
 /// Timeout of a command or a query.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Handle of a state that sets [`SERVES_JSON`](crate::State::SERVES_JSON). The admin API uses this handle, and so can a
-/// server of your own. Such a server names its caller with [`Self::on_behalf_of`].
+/// Handle of a state that sets [`SERVES_JSON`](crate::State::SERVES_JSON). The admin API uses this handle, and names
+/// its caller with [`Self::on_behalf_of`].
 ///
 /// Messages have the form that `serde_json` gives the types of the state. Each call times out after 5 s.
 pub struct JsonHandle {
