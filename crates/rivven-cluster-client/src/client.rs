@@ -117,6 +117,7 @@ impl ClientConfig {
     ///
     /// # Errors
     /// [`ClientError`], except [`ClientError::Connect`].
+    #[doc(hidden)]
     pub fn tls_client(&self) -> Result<TlsClient, ClientError> {
         let client = TlsClient::new(self.identity()?).map_err(|error| BindError::Tls {
             cause: error.to_string(),
@@ -132,6 +133,7 @@ impl ClientConfig {
     ///
     /// # Panics
     /// Called outside a tokio runtime.
+    #[doc(hidden)]
     pub fn open_transport(&self) -> Result<Transport, ClientError> {
         let provider = Provider::by_name(&self.tls_provider)?;
         let identity = self.identity()?;

@@ -13,7 +13,7 @@ pub mod owner;
 pub mod requester;
 mod retry;
 
-pub use client::{Client, ClientConfig, ClientError, LeaderWatch, TopicLeaders, founding::Foundings};
+pub use client::{Client, ClientConfig, ClientError, LeaderWatch, TopicLeaders};
 pub use error::{ReadError, WriteError};
 pub use kv::{
     Election, ElectionGuard, ElectionLeader, ElectionWatch, Kv, KvCommitted, KvListing, KvWatch, KvWritten,

@@ -265,6 +265,7 @@ impl Requester {
     ///
     /// # Errors
     /// By the deadline, this node belongs to no cluster, or no node that serves has answered the client.
+    #[doc(hidden)]
     pub async fn foundings(&self, ctx: CallCtx) -> Result<Foundings, CallError> {
         let mut retry = Retry::until(ctx.deadline);
         loop {

@@ -126,7 +126,7 @@ pub mod errors {
 
 /// Calls of a protocol of your own, from a [`Cluster`] or a [`Client`], and their retry policy.
 pub mod calls {
-    pub use rivven_cluster_client::{Foundings, Requester, Retry};
+    pub use rivven_cluster_client::{Requester, Retry};
 }
 
 /// Gives each key one owner among the nodes, with [`Cluster::shards`], and calls it with [`Cluster::call_owner`].
@@ -179,10 +179,12 @@ pub mod membership {
 
 /// Sections and errors of [`ClusterConfig`].
 pub mod configuration {
+    #[doc(hidden)]
+    pub use rivven_cluster_config::check_expanded;
     pub use rivven_cluster_config::{
         AdminSection, AnonymousAccess, AuditSection, AuditTarget, BackupSection, ConfigError,
         ConfigErrorKind, GossipSection, IssuerSection, PartitioningSection, Profile, RaftSection,
-        RecordsSection, Renewal, TlsSection, check_expanded,
+        RecordsSection, Renewal, TlsSection,
     };
 }
 
@@ -193,8 +195,11 @@ pub mod lifecycle {
     pub use rivven_cluster_client::ClientError;
     pub use rivven_cluster_drain::{DrainBlocker, DrainStatus, ShutdownReport};
     pub use rivven_cluster_runtime::{
-        BackupError, BackupKind, BackupNote, BackupOptions, BackupOutlook, BackupRun, BackupSeries,
-        BackupStates, BackupStatus, BackupVolume, Phase, SavedBackup, VolumeError,
+        BackupError, BackupOptions, BackupStates, BackupStatus, Phase, SavedBackup,
+    };
+    #[doc(hidden)]
+    pub use rivven_cluster_runtime::{
+        BackupKind, BackupNote, BackupOutlook, BackupRun, BackupSeries, BackupVolume, VolumeError,
     };
     pub use rivven_raft::{
         Fabric,
@@ -218,7 +223,9 @@ pub mod sizes {
 
 /// Steps of a remedy as data, in findings and in errors of a start.
 pub mod advice {
-    pub use rivven_cluster_runtime::{Action, ActionKind, shell_quoted};
+    #[doc(hidden)]
+    pub use rivven_cluster_runtime::shell_quoted;
+    pub use rivven_cluster_runtime::{Action, ActionKind};
 }
 
 /// Findings of [`Cluster::health`], checks, measurements and traces.
@@ -238,9 +245,11 @@ pub mod monitoring {
 
 /// Tokens, certificates, revocations and the audit log.
 pub mod access {
+    #[doc(hidden)]
+    pub use rivven_cluster_access::PresentedToken;
     pub use rivven_cluster_access::{
-        ApiTokenError, CertificateState, Certificates, IssuerKey, JoinTokenError, MemberTrust,
-        PresentedToken, RevokeError, TrustChange,
+        ApiTokenError, CertificateState, Certificates, IssuerKey, JoinTokenError, MemberTrust, RevokeError,
+        TrustChange,
     };
     pub use rivven_cluster_metadata::{ApiToken, ApiTokenRefusal, Revocation, Revoke, RevokeRefusal};
     pub use rivven_cluster_runtime::{AuditEntry, AuditLog, AuditOutcome, RotateError};

@@ -57,7 +57,7 @@ impl FoundingAnswer {
     }
 }
 
-/// Founding of a cluster, with those that it descends from. From [`Requester::foundings`](crate::Requester::foundings).
+/// Founding of a cluster, with those that it descends from. From `Requester::foundings`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Foundings {

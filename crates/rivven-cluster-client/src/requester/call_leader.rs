@@ -52,25 +52,8 @@ impl Client {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
-        self.call_leader_with_grace::<M>(topic, partition, request, ctx, REPLACED_GRACE)
-            .await
-    }
-
-    /// Like [`Self::call_leader`], but waits only `grace` for the answer of a leader that has been replaced. A short
-    /// one suits a request that you can repeat after an unknown outcome.
-    ///
-    /// # Errors
-    /// As [`Self::call_leader`].
-    pub async fn call_leader_with_grace<M: Method>(
-        &self,
-        topic: &str,
-        partition: u32,
-        request: &M::Request,
-        ctx: CallCtx,
-        grace: Duration,
-    ) -> Result<M::Response, CallError> {
         Requester::from(self)
-            .call_leader_with_grace::<M>(topic, partition, request, ctx, grace)
+            .call_leader::<M>(topic, partition, request, ctx)
             .await
     }
 }
@@ -92,7 +75,8 @@ impl Requester {
     }
 
     /// Like [`Self::call_leader`], but with a chosen grace period. If the leader is replaced during the call, the call
-    /// waits at most `grace` for the old leader's answer. See [`Client::call_leader_with_grace`].
+    /// waits at most `grace` for the old leader's answer. A short one suits a request that you can repeat after an
+    /// unknown outcome.
     ///
     /// # Errors
     /// As [`Client::call_leader`].

@@ -30,6 +30,7 @@ impl Cluster {
     /// Counts `bytes` that your own server sends to `client` against its `client-requests-per-second` on this node.
     /// Returns the time for which the client's next request waits, and for which a stream should pause.
     /// With 0 bytes it only tells that time.
+    #[doc(hidden)]
     #[must_use = "a stream must pause for this time"]
     pub fn charge_answer(&self, client: &str, bytes: usize) -> Duration {
         let raft = self.raft().get();
@@ -102,6 +103,7 @@ impl Cluster {
     }
 
     /// Finds the holder of a presented token in the state that this node has applied, and records the day of its use.
+    #[doc(hidden)]
     #[must_use]
     pub fn check_api_token(&self, presented: &ApiSecret) -> PresentedToken {
         api_tokens::check_api_token(
@@ -113,6 +115,7 @@ impl Cluster {
     }
 
     /// Waits until this node refuses a token: it is revoked or has expired.
+    #[doc(hidden)]
     pub fn api_token_ended(&self, presented: &ApiSecret) -> impl Future<Output = ()> + Send + use<> {
         api_tokens::api_token_ended(&self.0.published, self.cluster_id(), presented)
     }
@@ -141,6 +144,7 @@ impl Cluster {
     ///
     /// # Errors
     /// [`RevokeRefusal::Full`](crate::access::RevokeRefusal::Full).
+    #[doc(hidden)]
     pub fn check_revoke_removed(&self, node: NodeId) -> Result<(), RevokeError> {
         revocation::check_revoke_removed(&self.0.published, node)
     }
@@ -161,6 +165,7 @@ impl Cluster {
     }
 
     /// Setting `admin.anonymous` of this node.
+    #[doc(hidden)]
     #[must_use]
     pub fn anonymous_access(&self) -> crate::AnonymousAccess {
         self.0.context.config.anonymous
@@ -168,6 +173,7 @@ impl Cluster {
 
     /// Hash of the public key in this node's certificate, and that of the API token whose hash begins with `prefix`.
     /// The admin API proves with them that it knows a token. Keep the second one secret.
+    #[doc(hidden)]
     #[must_use]
     pub fn proof_hashes(&self, prefix: &[u8]) -> (Option<[u8; 32]>, Option<[u8; 32]>) {
         let key = self.0.context.identity.current().record().map(|own| own.key);

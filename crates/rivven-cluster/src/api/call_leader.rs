@@ -1,6 +1,6 @@
 //! [`Cluster::call_leader`], and the [`Requester`] of a node.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use rivven_cluster_client::{Requester, requester::NodeRequester};
 use rivven_transport::{CallCtx, CallError, Method};
@@ -40,24 +40,6 @@ impl Cluster {
     ) -> Result<M::Response, CallError> {
         Requester::from(self)
             .call_leader::<M>(topic, partition, request, ctx)
-            .await
-    }
-
-    /// Like [`Self::call_leader`], with the `grace` of
-    /// [`Client::call_leader_with_grace`](crate::Client::call_leader_with_grace).
-    ///
-    /// # Errors
-    /// As [`Self::call_leader`].
-    pub async fn call_leader_with_grace<M: Method>(
-        &self,
-        topic: &str,
-        partition: u32,
-        request: &M::Request,
-        ctx: CallCtx,
-        grace: Duration,
-    ) -> Result<M::Response, CallError> {
-        Requester::from(self)
-            .call_leader_with_grace::<M>(topic, partition, request, ctx, grace)
             .await
     }
 }

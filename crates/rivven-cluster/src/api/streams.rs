@@ -7,6 +7,7 @@ use crate::{Cluster, duties::Extent};
 
 impl Cluster {
     /// Space that a service must leave to the Raft log, if it keeps files on the volume of the data directory.
+    #[doc(hidden)]
     #[must_use]
     pub fn disk_reserve(&self) -> rivven_raft::storage::DiskReserve {
         self.0.context.disk_reserve()

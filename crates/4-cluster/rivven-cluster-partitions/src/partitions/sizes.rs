@@ -72,6 +72,7 @@ impl PartitionManager {
     ///
     /// A move waits for the nodes to which a replica must be copied. If the partition has no leader, the move waits for
     /// the nodes that hold its last in-sync replicas.
+    #[doc(hidden)]
     pub async fn awaited_nodes(&self) -> BTreeMap<NodeId, u64> {
         let Ok(source) = self.source() else {
             return BTreeMap::new();
