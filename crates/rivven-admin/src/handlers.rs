@@ -41,7 +41,10 @@ pub(crate) mod watch;
 #[cfg(feature = "streams")]
 pub(crate) mod workers;
 
-use std::sync::{Arc, Mutex};
+use std::{
+    ops::Deref,
+    sync::{Arc, Mutex},
+};
 
 use hyper::HeaderMap;
 use rivven_cluster::{
@@ -87,7 +90,7 @@ pub(crate) struct Api {
     pub(crate) workers: workers::Workers,
 }
 
-/// Everything that a handler knows about a request, besides its fields.
+/// Everything that a handler knows about a request, besides its fields. Dereferences to the [`Api`].
 #[derive(Clone)]
 pub(crate) struct Call {
     /// The node. Its handles act with the rights of a member.
@@ -102,10 +105,18 @@ pub(crate) struct Call {
     pub(crate) record: Record,
 }
 
+impl Deref for Call {
+    type Target = Api;
+
+    fn deref(&self) -> &Api {
+        &self.api
+    }
+}
+
 impl Call {
     /// Keys, used with the rights and the quota of the sender.
     pub(crate) fn kv(&self) -> Kv {
-        self.api.cluster.kv().on_behalf_of(self.rights.clone())
+        self.cluster.kv().on_behalf_of(self.rights.clone())
     }
 
     /// Name of the sender. All senders without a credential count as one.

@@ -211,13 +211,13 @@ operation! {
 
 async fn readyz(_: Readyz, call: Call) -> Answer {
     match call.headers.contains_key(CONFIRM) {
-        true => Ok(confirmed(&call.kv(), &call.api.cluster).await),
+        true => Ok(confirmed(&call.kv(), &call.cluster).await),
         false => serve(HealthRoute::Readyz(None), call).await,
     }
 }
 
-fn serve(route: HealthRoute, Call { api, .. }: Call) -> Ready<Answer> {
-    ready(Ok(answer(&api.cluster, api.metrics.as_ref(), &route)))
+fn serve(route: HealthRoute, call: Call) -> Ready<Answer> {
+    ready(Ok(answer(&call.cluster, call.metrics.as_ref(), &route)))
 }
 
 fn answer(cluster: &Cluster, recorder: Option<&MetricsRecorder>, route: &HealthRoute) -> Response<Body> {

@@ -28,6 +28,7 @@ pub use health::HealthService;
 pub use metrics::{MetricsRecorder, RecorderInUse, facade::report_metrics};
 pub use server::{BindError, bind_admin, bind_health};
 pub use service::{AdminOptions, AdminService};
+#[doc(hidden)]
 pub use startup::Startup;
 
 /// Requests, bodies and limits, for `rivven-node` and the tools of the same version. They may change in any release.
@@ -44,24 +45,18 @@ pub mod internal {
             operation::{Encoded, Operation},
             paging::Paging,
             partitions::PlanQuery,
-            snapshot::{MAX_BACKUPS, ReadLevel},
+            snapshot::ReadLevel,
         },
         health::FAILED_CHECK_MARK,
-        metrics::{MAX_SERIES, names::reported_metrics},
+        metrics::names::reported_metrics,
         query::field::Json,
-        remote::{
-            AdminRequest, AnswerPart, ContinueAnswer, MAX_PART_BYTES, MAX_UNFINISHED_ANSWERS, RemoteAnswer,
-            RemoteRequest,
-        },
+        remote::{AdminRequest, AnswerPart, ContinueAnswer, RemoteAnswer, RemoteRequest},
         routing::{
             reference::{audit_actions, routes_markdown},
             routes::ops,
         },
         schema::Raw,
-        server::{
-            BODY_TIMEOUT, HEADER_TIMEOUT, HEALTH_HEADER_TIMEOUT, MAX_CONNECTIONS, MAX_HEADER_BYTES,
-            MAX_HEADERS, MAX_WATCHES, STOP_GRACE, WRITE_TIMEOUT,
-        },
+        server::{MAX_CONNECTIONS, MAX_HEADER_BYTES, MAX_WATCHES, STOP_GRACE},
         service::MAX_BODY_BYTES,
     };
     #[cfg(feature = "streams")]

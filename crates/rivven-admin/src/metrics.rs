@@ -31,7 +31,7 @@ use self::{
 };
 
 /// Maximum number of series. Further ones are not created, and counted as refused.
-pub const MAX_SERIES: usize = 20_000;
+pub(crate) const MAX_SERIES: usize = 20_000;
 
 /// Metrics with a series for each topic or group, which `rivven-log` and `rivven-group` register again in every report.
 const PER_TOPIC_OR_GROUP: [&str; 3] = [

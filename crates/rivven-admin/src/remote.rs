@@ -19,10 +19,7 @@ use crate::{
     handlers::Api,
 };
 
-pub use self::{
-    partial_responses::MAX_UNFINISHED_ANSWERS,
-    wire::{AdminRequest, AnswerPart, ContinueAnswer, MAX_PART_BYTES, RemoteAnswer, RemoteRequest},
-};
+pub use self::wire::{AdminRequest, AnswerPart, ContinueAnswer, RemoteAnswer, RemoteRequest};
 
 impl AdminService {
     /// Also serves operators and clients on other machines, who call the node's QUIC address with a certificate. Its

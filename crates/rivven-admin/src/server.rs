@@ -18,16 +18,12 @@ pub(crate) use self::{
     connection::{Accepted, Connect, Connection, connection},
     open_files::FileBudget,
     policy::ConnectionPolicy,
-};
-pub use self::{
-    limits::MAX_CONNECTIONS,
-    open_files::MAX_WATCHES,
-    policy::{HEADER_TIMEOUT, HEALTH_HEADER_TIMEOUT, MAX_HEADER_BYTES, MAX_HEADERS},
     stream::WRITE_TIMEOUT,
 };
+pub use self::{limits::MAX_CONNECTIONS, open_files::MAX_WATCHES, policy::MAX_HEADER_BYTES};
 
 /// Longest wait for the body of a request.
-pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time that pending requests have to end when the server stops.
 pub const STOP_GRACE: Duration = Duration::from_secs(5);
 /// Pause after a failed `accept`, which mostly means that the process has no free file descriptors.

@@ -20,8 +20,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 pub use error::ClientError;
-pub use http::MakeSocket;
-pub(crate) use http::Mount;
+pub(crate) use http::{MakeSocket, Mount};
 pub use keys::Found;
 pub use rivven_admin::internal::{
     ChangeOptions, Encoded, Json, Operation, Paging, PlanQuery, ReadLevel, ops,
@@ -149,7 +148,7 @@ impl AdminClient {
 
     /// Connects over HTTP with sockets from `make`, for a node in another network namespace.
     #[must_use]
-    pub fn with_sockets(mut self, make: MakeSocket) -> Self {
+    pub(crate) fn with_sockets(mut self, make: MakeSocket) -> Self {
         if let Server::Http(server) = &mut self.server {
             server.sockets = Some(make);
         }

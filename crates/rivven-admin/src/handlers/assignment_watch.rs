@@ -72,10 +72,10 @@ fn follow(call: &Call, topic: Option<String>) -> Answer {
     let follower = Follower {
         // No key is empty.
         quorum: call.kv().watch(KeyRange::key(""), WatchFrom::Current)?,
-        assignments: call.api.cluster.partitions().watch(),
+        assignments: call.cluster.partitions().watch(),
         topic,
         sent: None,
-        memory: MapMemory::new(&call.api.watched_maps, &call.api.admission, &call.rights),
+        memory: MapMemory::new(&call.watched_maps, &call.admission, &call.rights),
     };
     Ok(watch::events(permit, watch::in_pieces(follower, next_pieces)))
 }

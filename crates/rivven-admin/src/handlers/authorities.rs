@@ -25,8 +25,8 @@ operation! {
     answer: list
 }
 
-async fn list(_: Authorities, Call { api, .. }: Call) -> Result<AuthoritiesBody, ApiError> {
-    let members = api.cluster.trust().await;
+async fn list(_: Authorities, call: Call) -> Result<AuthoritiesBody, ApiError> {
+    let members = call.cluster.trust().await;
     Ok(AuthoritiesBody {
         members: members.into_iter().map(member).collect(),
     })
@@ -69,13 +69,12 @@ operation! {
     answer: change
 }
 
-async fn change(
-    ChangeTrust { id: node, body }: ChangeTrust,
-    Call { api, .. }: Call,
-) -> Result<Value, ApiError> {
-    let change = body.parse("the one that `rivven-node cert rotate-ca` makes")?;
-    api.cluster.change_trust(node, &change).await?;
-    Ok(json!({ "node": node }))
+async fn change(request: ChangeTrust, call: Call) -> Result<Value, ApiError> {
+    let change = request
+        .body
+        .parse("the one that `rivven-node cert rotate-ca` makes")?;
+    call.cluster.change_trust(request.id, &change).await?;
+    Ok(json!({ "node": request.id }))
 }
 
 fn hex(fingerprint: &[u8; 32]) -> String {

@@ -118,7 +118,7 @@ operation! {
     answer: revoke
 }
 
-async fn revoke(Revoke { body }: Revoke, Call { api, .. }: Call) -> Result<RevokedBody, ApiError> {
+async fn revoke(Revoke { body }: Revoke, call: Call) -> Result<RevokedBody, ApiError> {
     let RevokeBody {
         serial,
         holder,
@@ -133,7 +133,7 @@ async fn revoke(Revoke { body }: Revoke, Call { api, .. }: Call) -> Result<Revok
             return Err(ApiError::new(codes::BAD_REVOCATION, message, EXAMPLE));
         }
     };
-    let id = api.cluster.revoke(revoke, reason).await.map_err(not_recorded)?;
+    let id = call.cluster.revoke(revoke, reason).await.map_err(not_recorded)?;
     Ok(RevokedBody { id })
 }
 
@@ -155,8 +155,8 @@ operation! {
     answer: unrevoke
 }
 
-async fn unrevoke(Unrevoke { id }: Unrevoke, Call { api, .. }: Call) -> Result<RevokedBody, ApiError> {
-    api.cluster.unrevoke(id).await.map_err(not_recorded)?;
+async fn unrevoke(Unrevoke { id }: Unrevoke, call: Call) -> Result<RevokedBody, ApiError> {
+    call.cluster.unrevoke(id).await.map_err(not_recorded)?;
     Ok(RevokedBody { id })
 }
 
@@ -199,11 +199,8 @@ operation! {
     answer: revoke_join_token
 }
 
-async fn revoke_join_token(
-    RevokeJoinToken { token: id }: RevokeJoinToken,
-    Call { api, .. }: Call,
-) -> Result<Value, ApiError> {
-    let revoked = api.cluster.revoke_join_token(&id).await;
+async fn revoke_join_token(request: RevokeJoinToken, call: Call) -> Result<Value, ApiError> {
+    let revoked = call.cluster.revoke_join_token(&request.token).await;
     revoked.map_err(|error| match error {
         JoinTokenError::Refused(TokenRefusal::Unknown) => ApiError::new(
             codes::JOIN_TOKEN_UNKNOWN,
@@ -213,7 +210,7 @@ async fn revoke_join_token(
         .of_class(ErrorClass::NotFound),
         error => error.into(),
     })?;
-    Ok(json!({ "id": id }))
+    Ok(json!({ "id": request.token }))
 }
 
 /// Adds the remedy for a revocation that no quorum has recorded.

@@ -52,8 +52,8 @@ operation! {
     answer: health
 }
 
-async fn health(_: Health, Call { api, .. }: Call) -> Result<HealthBody, ApiError> {
-    Ok(api.cluster.health().await)
+async fn health(_: Health, call: Call) -> Result<HealthBody, ApiError> {
+    Ok(call.cluster.health().await)
 }
 
 operation! {
@@ -65,8 +65,8 @@ operation! {
     answer: doctor
 }
 
-async fn doctor(_: Doctor, Call { api, .. }: Call) -> Result<DiagnosisBody, ApiError> {
-    Ok(api.cluster.doctor().await)
+async fn doctor(_: Doctor, call: Call) -> Result<DiagnosisBody, ApiError> {
+    Ok(call.cluster.doctor().await)
 }
 
 operation! {
@@ -77,8 +77,8 @@ operation! {
     answer: debug_info
 }
 
-async fn debug_info(_: Debug, Call { api, .. }: Call) -> Result<DebugInfo, ApiError> {
-    Ok(api.cluster.debug_info().await)
+async fn debug_info(_: Debug, call: Call) -> Result<DebugInfo, ApiError> {
+    Ok(call.cluster.debug_info().await)
 }
 
 operation! {
@@ -122,8 +122,8 @@ operation! {
     answer: rotate_gossip_keys
 }
 
-async fn rotate_gossip_keys(_: RotateGossipKeys, Call { api, .. }: Call) -> Result<GossipKeysBody, ApiError> {
-    let epoch = api.cluster.rotate_gossip_keys().await?;
+async fn rotate_gossip_keys(_: RotateGossipKeys, call: Call) -> Result<GossipKeysBody, ApiError> {
+    let epoch = call.cluster.rotate_gossip_keys().await?;
     Ok(GossipKeysBody { epoch })
 }
 
@@ -139,13 +139,10 @@ operation! {
     answer: make_join_token
 }
 
-async fn make_join_token(
-    CreateJoinToken { body }: CreateJoinToken,
-    Call { api, .. }: Call,
-) -> Result<JoinTokenBody, ApiError> {
-    let MakeJoinTokenBody { node, life_s } = body.parse(r#"{"node":4,"life_s":3600}"#)?;
+async fn make_join_token(request: CreateJoinToken, call: Call) -> Result<JoinTokenBody, ApiError> {
+    let MakeJoinTokenBody { node, life_s } = request.body.parse(r#"{"node":4,"life_s":3600}"#)?;
     let life = life_s.map_or(JOIN_TOKEN_LIFE, Duration::from_secs);
-    let token = api.cluster.join_token(node, life).await?;
+    let token = call.cluster.join_token(node, life).await?;
     Ok(JoinTokenBody {
         token: token.to_text().to_string(),
         id: token.id().to_string(),
@@ -162,8 +159,8 @@ operation! {
     answer: features
 }
 
-async fn features(_: Features, Call { api, .. }: Call) -> Result<FeaturesBody, ApiError> {
-    let view = api.cluster.features().await?;
+async fn features(_: Features, call: Call) -> Result<FeaturesBody, ApiError> {
+    let view = call.cluster.features().await?;
     let feature = |(feature, levels): (String, FeatureLevels)| FeatureBody {
         feature,
         finalized: levels.finalized,
@@ -193,10 +190,10 @@ operation! {
     answer: finalize_feature
 }
 
-async fn finalize_feature(
-    FinalizeFeature { name: feature, level }: FinalizeFeature,
-    Call { api, .. }: Call,
-) -> Result<FinalizedBody, ApiError> {
-    let level = api.cluster.finalize_feature(&feature, level).await?;
+async fn finalize_feature(request: FinalizeFeature, call: Call) -> Result<FinalizedBody, ApiError> {
+    let level = call
+        .cluster
+        .finalize_feature(&request.name, request.level)
+        .await?;
     Ok(FinalizedBody { level })
 }

@@ -24,9 +24,9 @@ operation! {
     answer: drain
 }
 
-async fn drain(Drain { id: node, wait_ms }: Drain, Call { api, .. }: Call) -> Result<DrainBody, ApiError> {
+async fn drain(Drain { id: node, wait_ms }: Drain, call: Call) -> Result<DrainBody, ApiError> {
     let wait = time_limit(wait_ms, Duration::ZERO);
-    Ok(drain_body(api.cluster.drain(node, wait).await?))
+    Ok(drain_body(call.cluster.drain(node, wait).await?))
 }
 
 operation! {
@@ -40,8 +40,8 @@ operation! {
     answer: resume
 }
 
-async fn resume(Resume { id: node }: Resume, Call { api, .. }: Call) -> Result<ResumedBody, ApiError> {
-    api.cluster.resume(node).await?;
+async fn resume(Resume { id: node }: Resume, call: Call) -> Result<ResumedBody, ApiError> {
+    call.cluster.resume(node).await?;
     Ok(ResumedBody { node_id: node })
 }
 
@@ -56,16 +56,13 @@ operation! {
     answer: transfer_leader
 }
 
-async fn transfer_leader(
-    TransferLeader { to }: TransferLeader,
-    Call { api, .. }: Call,
-) -> Result<TransferBody, ApiError> {
-    let to = match to {
+async fn transfer_leader(request: TransferLeader, call: Call) -> Result<TransferBody, ApiError> {
+    let to = match request.to {
         Some(to) => {
-            api.cluster.transfer_leader(to).await?;
+            call.cluster.transfer_leader(to).await?;
             to
         }
-        None => api.cluster.replace_leader().await?,
+        None => call.cluster.replace_leader().await?,
     };
     Ok(TransferBody { to })
 }

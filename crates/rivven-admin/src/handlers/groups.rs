@@ -47,9 +47,9 @@ operation! {
 }
 
 /// Reads with the rights of the node, because a caller who may view the cluster need not be allowed its keys.
-async fn summaries(_: Groups, Call { api, .. }: Call) -> Result<GroupsBody, ApiError> {
-    let groups = rivven_group::Groups::from(&api.cluster);
-    let map = api.cluster.partitions().assignments();
+async fn summaries(_: Groups, call: Call) -> Result<GroupsBody, ApiError> {
+    let groups = rivven_group::Groups::from(&call.cluster);
+    let map = call.cluster.partitions().assignments();
     // Scan the groups twice: first for their topics, then for their lag. That way, only one group's offsets are in
     // memory at a time.
     let mut topics = BTreeSet::new();
@@ -62,7 +62,7 @@ async fn summaries(_: Groups, Call { api, .. }: Call) -> Result<GroupsBody, ApiE
         (0..count).map(|number| (name.clone(), number))
     });
     let partitions = partitions.collect();
-    let ranges = ask_leaders(&api, partitions).await;
+    let ranges = ask_leaders(&call, partitions).await;
     let mut scan = groups.scan("");
     let mut groups = Vec::new();
     while let Some(group) = scan.next().await? {
@@ -135,11 +135,11 @@ operation! {
 }
 
 /// Reads with the rights of the node, like [`summaries`].
-async fn describe(Group { name }: Group, Call { api, .. }: Call) -> Result<GroupBody, ApiError> {
-    let group = rivven_group::Groups::from(&api.cluster).group(name)?;
+async fn describe(Group { name }: Group, call: Call) -> Result<GroupBody, ApiError> {
+    let group = rivven_group::Groups::from(&call.cluster).group(name)?;
     require_existing(&group).await?;
-    let mut body = progress(&api, group).await?;
-    add_lag(&api, &mut body).await;
+    let mut body = progress(&call, group).await?;
+    add_lag(&call, &mut body).await;
     Ok(body)
 }
 
@@ -289,7 +289,7 @@ fn keys_of(name: &str) -> String {
 
 /// Groups whose changes count against the quota of the caller.
 fn groups_of(call: &Call) -> rivven_group::Groups {
-    rivven_group::Groups::from(&call.api.cluster).on_behalf_of(call.rights.clone())
+    rivven_group::Groups::from(&call.cluster).on_behalf_of(call.rights.clone())
 }
 
 operation! {
@@ -328,7 +328,7 @@ async fn reset(request: ResetGroup, call: Call) -> Result<ResetBody, ApiError> {
     };
     let group = groups_of(&call).group(request.name)?;
     let moves = plan(
-        &call.api,
+        &call,
         &call.rights,
         &group,
         (request.topic, request.partition),
@@ -337,7 +337,7 @@ async fn reset(request: ResetGroup, call: Call) -> Result<ResetBody, ApiError> {
     .await?;
     if !request.plan {
         if request.partition.is_some() {
-            begin_topics(&call.api, &group, &moves).await?;
+            begin_topics(&call, &group, &moves).await?;
         }
         let offsets: Vec<_> = moves.iter().map(|(id, change)| (*id, change.to.into())).collect();
         group.reset(&offsets).await?;

@@ -40,7 +40,7 @@ impl KeyUpdates {
             watch: kv.watch(range.clone(), from)?,
             kv,
             range,
-            memory: WatchMemory::of_caller(&call.api.admission, &call.rights),
+            memory: WatchMemory::of_caller(&call.admission, &call.rights),
             needed_bytes: None,
         })
     }

@@ -111,23 +111,15 @@ operation! {
 }
 
 /// Lists keys with a prefix, up to the requested limit and [`MAX_LIST_BYTES`].
-async fn list(
-    Keys {
-        limit,
-        prefix,
-        start_after,
-        read,
-    }: Keys,
-    call: Call,
-) -> Answer {
-    let limit = limit.unwrap_or(DEFAULT_LIST.into()).min(MAX_LIST.into());
-    let prefix = prefix.unwrap_or_default();
-    let range = match start_after {
+async fn list(request: Keys, call: Call) -> Answer {
+    let limit = request.limit.unwrap_or(DEFAULT_LIST.into()).min(MAX_LIST.into());
+    let prefix = request.prefix.unwrap_or_default();
+    let range = match request.start_after {
         Some(key) => range_after(&prefix, key),
         None => KeyRange::prefix(prefix),
     };
-    let consistency = read.consistency.unwrap_or(Consistency::Linearizable);
-    let revision = read.revision;
+    let consistency = request.read.consistency.unwrap_or(Consistency::Linearizable);
+    let revision = request.read.revision;
     let kv = call.kv();
     let mut found = kv.range(&range, revision, limit, consistency).await?;
     let mut bytes = 0;
@@ -145,7 +137,7 @@ async fn list(
         out.text('\n');
         Ok(out.finish())
     };
-    let mut response = listing::send(call.api.listings.clone(), call.caller(), write).await?;
+    let mut response = listing::send(call.listings.clone(), call.caller(), write).await?;
     tag(&mut response, revision, true);
     Ok(response)
 }
@@ -224,21 +216,16 @@ operation! {
     respond: delete, rules: check_delete
 }
 
-async fn delete(
-    DeleteKey {
-        key,
-        if_revision,
-        options,
-    }: DeleteKey,
-    call: Call,
-) -> Answer {
+async fn delete(request: DeleteKey, call: Call) -> Answer {
     let write = KeyWrite {
-        kv: options.kv(&call),
-        key,
+        kv: request.options.kv(&call),
+        key: request.key,
         value: None,
         lifetime: Lifetime::Unlimited,
     };
-    write.run(call.revisions, if_revision, &options).await
+    write
+        .run(call.revisions, request.if_revision, &request.options)
+        .await
 }
 
 fn check_delete(request: &DeleteKey, rules: &mut Rules) -> Result<(), ApiError> {
@@ -419,10 +406,8 @@ operation! {
     answer: renew_session
 }
 
-async fn renew_session(
-    RenewSession { id: session }: RenewSession,
-    call: Call,
-) -> Result<SessionBody, ApiError> {
+async fn renew_session(request: RenewSession, call: Call) -> Result<SessionBody, ApiError> {
+    let session = request.id;
     let renewed = call.kv().renew_session(SessionId(session)).await;
     renewed.map_err(session_error)?;
     Ok(SessionBody { session })
@@ -439,10 +424,8 @@ operation! {
     answer: close_session
 }
 
-async fn close_session(
-    CloseSession { id: session }: CloseSession,
-    call: Call,
-) -> Result<SessionBody, ApiError> {
+async fn close_session(request: CloseSession, call: Call) -> Result<SessionBody, ApiError> {
+    let session = request.id;
     let closed = call.kv().close_session(SessionId(session)).await;
     closed.map_err(session_error)?;
     Ok(SessionBody { session })

@@ -93,10 +93,8 @@ operation! {
     answer: revoke, rules: |request, _| request.options.check()
 }
 
-async fn revoke(
-    RevokeLease { id: lease, options }: RevokeLease,
-    call: Call,
-) -> Result<LeaseIdBody, ApiError> {
-    options.kv(&call).revoke_lease(LeaseId(lease)).await?;
+async fn revoke(request: RevokeLease, call: Call) -> Result<LeaseIdBody, ApiError> {
+    let lease = request.id;
+    request.options.kv(&call).revoke_lease(LeaseId(lease)).await?;
     Ok(LeaseIdBody { lease })
 }

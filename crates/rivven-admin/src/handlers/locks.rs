@@ -121,19 +121,12 @@ operation! {
     rules: |request, rules| request.contention.rules(QueueKind::Election, &request.name, rules)
 }
 
-async fn campaign(
-    Campaign {
-        name,
-        contention,
-        value,
-    }: Campaign,
-    call: Call,
-) -> Result<ContenderBody, ApiError> {
+async fn campaign(request: Campaign, call: Call) -> Result<ContenderBody, ApiError> {
     acquire(
         &call,
-        QueueKeys::new(QueueKind::Election, &name)?,
-        contention,
-        value,
+        QueueKeys::new(QueueKind::Election, &request.name)?,
+        request.contention,
+        request.value,
     )
     .await
 }
@@ -178,8 +171,8 @@ async fn leader(request: ElectionLeader, call: Call) -> Answer {
     }
     let permit = watch::acquire_permit(&call)?;
     let leaders = Leaders {
-        watch: call.api.cluster.election(request.name).watch()?,
-        memory: WatchMemory::of_caller(&call.api.admission, &call.rights),
+        watch: call.cluster.election(request.name).watch()?,
+        memory: WatchMemory::of_caller(&call.admission, &call.rights),
     };
     Ok(watch::events(permit, watch::in_pieces(leaders, next_leader)))
 }
@@ -200,7 +193,7 @@ async fn poll_leader(request: ElectionLeader, call: &Call) -> Result<LockHolderB
     if leader.token != known || wait.is_zero() {
         return Ok(leader);
     }
-    let mut leaders = call.api.cluster.election(request.name).watch()?;
+    let mut leaders = call.cluster.election(request.name).watch()?;
     let change = async {
         while leaders.next().await?.map(|leader| leader.token) == known {}
         Ok(())

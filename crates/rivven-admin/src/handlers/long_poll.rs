@@ -74,16 +74,10 @@ operation! {
 }
 
 /// Answers as soon as there are changes at or after `from_revision`.
-async fn changes(
-    PollChanges {
-        prefix,
-        from_revision: from,
-        wait_ms,
-    }: PollChanges,
-    call: Call,
-) -> Answer {
+async fn changes(request: PollChanges, call: Call) -> Answer {
+    let from = request.from_revision;
     let kv = call.kv();
-    let range = KeyRange::prefix(prefix.unwrap_or_default());
+    let range = KeyRange::prefix(request.prefix.unwrap_or_default());
     let current = kv
         .range(&range, None, 0, Consistency::Linearizable)
         .await?
@@ -92,7 +86,8 @@ async fn changes(
         return Err(watch::future_revision(current).with_remedy(BEGIN_AGAIN));
     }
     let mut watch = KeyUpdates::new(&call, range, WatchFrom::Revision(from))?;
-    let events = Arc::new(match Wait::of(wait_ms).until(&call, watch.next()).await? {
+    let wait = Wait::of(request.wait_ms);
+    let events = Arc::new(match wait.until(&call, watch.next()).await? {
         Some(KvUpdate::Changes { events }) => events,
         _ => Vec::new(),
     });
@@ -102,7 +97,7 @@ async fn changes(
         let _memory = memory;
         write(out, events, next).await
     };
-    listing::send(call.api.listings.clone(), call.caller(), write).await
+    listing::send(call.listings.clone(), call.caller(), write).await
 }
 
 /// Writes a [`PolledChangesBody`].

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, Weak},
 };
 
 use rivven_cluster::{
@@ -10,6 +10,7 @@ use rivven_cluster::{
     topics::{AssignmentWatch, PartitionMap},
     transport::admission::{Admission, WatchMemory},
 };
+use rivven_types::internal::lock;
 
 /// Memory of a topic in a partition map, without its partitions.
 const TOPIC_BYTES: usize = 640;
@@ -22,13 +23,6 @@ const PARTITION_BYTES: usize = 128;
 pub(crate) struct MapReservations(Arc<Mutex<Reserved>>);
 
 type Reserved = BTreeMap<(String, u64), Weak<WatchMemory>>;
-
-impl MapReservations {
-    fn lock(&self) -> MutexGuard<'_, Reserved> {
-        // No critical section can leave the table inconsistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// Memory of the map that a watch holds while it waits for its reader.
 ///
@@ -60,7 +54,7 @@ impl MapMemory {
     /// Reserves the memory of `map`, if the caller's share of the budget allows that now.
     pub(super) fn try_hold(&mut self, map: &PartitionMap) -> bool {
         let key = (self.caller.clone(), map.generation());
-        let mut reserved = self.reservations.lock();
+        let mut reserved = lock(&self.reservations.0);
         self.held = reserved.get(&key).and_then(Weak::upgrade);
         if self.held.is_none() && self.own.try_set(map_bytes(map)) {
             let memory = self.held.insert(Arc::new(self.own.take()));

@@ -33,8 +33,8 @@ operation! {
     answer: list
 }
 
-async fn list(_: Membership, Call { api, .. }: Call) -> Result<MembershipBody, ApiError> {
-    let view = api.cluster.membership().await?;
+async fn list(_: Membership, call: Call) -> Result<MembershipBody, ApiError> {
+    let view = call.cluster.membership().await?;
     Ok(MembershipBody {
         leader: view.leader,
         term: view.term,
@@ -91,15 +91,13 @@ operation! {
     respond: add, rules: |request, rules| request.options.rules(rules)
 }
 
-async fn add(
-    AddMember {
+async fn add(request: AddMember, call: Call) -> Answer {
+    let AddMember {
         id: node,
         role,
         options,
-    }: AddMember,
-    Call { api, .. }: Call,
-) -> Answer {
-    change(&api, MemberChange::Add { node, role }, options).await
+    } = request;
+    change(&call, MemberChange::Add { node, role }, options).await
 }
 
 operation! {
@@ -115,8 +113,8 @@ operation! {
     respond: replace, rules: |request, rules| request.options.rules(rules)
 }
 
-async fn replace(ReplaceMember { id: node, options }: ReplaceMember, Call { api, .. }: Call) -> Answer {
-    change(&api, MemberChange::Replace { node }, options).await
+async fn replace(ReplaceMember { id: node, options }: ReplaceMember, call: Call) -> Answer {
+    change(&call, MemberChange::Replace { node }, options).await
 }
 
 operation! {
@@ -132,8 +130,8 @@ operation! {
     respond: promote, rules: |request, rules| request.options.rules(rules)
 }
 
-async fn promote(PromoteMember { id: node, options }: PromoteMember, Call { api, .. }: Call) -> Answer {
-    change(&api, MemberChange::Promote { node }, options).await
+async fn promote(PromoteMember { id: node, options }: PromoteMember, call: Call) -> Answer {
+    change(&call, MemberChange::Promote { node }, options).await
 }
 
 operation! {
@@ -149,8 +147,8 @@ operation! {
     respond: demote, rules: |request, rules| request.options.rules(rules)
 }
 
-async fn demote(DemoteMember { id: node, options }: DemoteMember, Call { api, .. }: Call) -> Answer {
-    change(&api, MemberChange::Demote { node }, options).await
+async fn demote(DemoteMember { id: node, options }: DemoteMember, call: Call) -> Answer {
+    change(&call, MemberChange::Demote { node }, options).await
 }
 
 async fn change(api: &Api, change: MemberChange, options: ChangeOptions) -> Answer {
@@ -180,28 +178,23 @@ operation! {
 }
 
 /// Removes a node, with `revoke=true` together with its certificates. Everything is checked before anything is changed.
-async fn remove(
-    RemoveMember {
-        id: node,
-        revoke,
-        options,
-    }: RemoveMember,
-    Call { api, .. }: Call,
-) -> Answer {
+async fn remove(request: RemoveMember, call: Call) -> Answer {
+    let node = request.id;
+    let options = request.options;
     let removal = MemberChange::Remove { node };
-    if options.plan || !revoke {
-        return change(&api, removal, options).await;
+    if options.plan || !request.revoke {
+        return change(&call, removal, options).await;
     }
-    api.cluster.check_revoke_removed(node)?;
-    let view = api.cluster.membership().await?;
+    call.cluster.check_revoke_removed(node)?;
+    let view = call.cluster.membership().await?;
     let changed = if view.removed.contains(&node) {
         nothing_to_remove(&view)
     } else {
-        let removed = api.cluster.change_membership(removal, options.of_change()).await;
+        let removed = call.cluster.change_membership(removal, options.of_change()).await;
         changed(&removed.map_err(|error| not_removed(node, error))?)
     };
     if changed.finished {
-        let revoked = api.cluster.revoke_removed(node, "the node was removed").await;
+        let revoked = call.cluster.revoke_removed(node, "the node was removed").await;
         revoked.map_err(|error| {
             let error = error.explain().after(format!("node {node} is removed, but "));
             error.with_remedy(format!("run `rivven-node cert revoke --node {node}`"))

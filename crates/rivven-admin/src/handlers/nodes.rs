@@ -79,12 +79,12 @@ operation! {
     answer: set_weight
 }
 
-async fn set_weight(
-    SetWeight { id, percent }: SetWeight,
-    Call { api, .. }: Call,
-) -> Result<ChangedBody, ApiError> {
+async fn set_weight(request: SetWeight, call: Call) -> Result<ChangedBody, ApiError> {
     Ok(changed(
-        api.cluster.partitions().set_weight(id, Some(percent)).await?,
+        call.cluster
+            .partitions()
+            .set_weight(request.id, Some(request.percent))
+            .await?,
     ))
 }
 
@@ -99,11 +99,10 @@ operation! {
     answer: reset_weight
 }
 
-async fn reset_weight(
-    ResetWeight { id }: ResetWeight,
-    Call { api, .. }: Call,
-) -> Result<ChangedBody, ApiError> {
-    Ok(changed(api.cluster.partitions().set_weight(id, None).await?))
+async fn reset_weight(request: ResetWeight, call: Call) -> Result<ChangedBody, ApiError> {
+    Ok(changed(
+        call.cluster.partitions().set_weight(request.id, None).await?,
+    ))
 }
 
 operation! {
@@ -114,8 +113,8 @@ operation! {
     answer: ring
 }
 
-async fn ring(_: Ring, Call { api, .. }: Call) -> Result<RingBody, ApiError> {
-    let ring = api.cluster.ring()?.snapshot();
+async fn ring(_: Ring, call: Call) -> Result<RingBody, ApiError> {
+    let ring = call.cluster.ring()?.snapshot();
     let shares = ring.shares();
     let nodes = shares.iter().map(|(node, share)| RingShareBody {
         name: node.name().to_string(),
@@ -138,8 +137,8 @@ operation! {
     respond: ring_svg
 }
 
-async fn ring_svg(_: RingSvg, Call { api, .. }: Call) -> Answer {
-    let ring = api.cluster.ring()?.snapshot();
+async fn ring_svg(_: RingSvg, call: Call) -> Answer {
+    let ring = call.cluster.ring()?.snapshot();
     Ok(plain(StatusCode::OK, SVG, ring.svg()))
 }
 
@@ -151,8 +150,8 @@ operation! {
     answer: settings
 }
 
-async fn settings(_: Settings, Call { api, .. }: Call) -> Result<SettingsBody, ApiError> {
-    let map = api.cluster.partitions().assignments();
+async fn settings(_: Settings, call: Call) -> Result<SettingsBody, ApiError> {
+    let map = call.cluster.partitions().assignments();
     let setting = |value: &str, is_default, values| SettingBody {
         value: value.to_owned(),
         is_default,
@@ -189,7 +188,7 @@ operation! {
     answer: configure
 }
 
-async fn configure(Configure { body }: Configure, Call { api, .. }: Call) -> Result<ChangedBody, ApiError> {
+async fn configure(Configure { body }: Configure, call: Call) -> Result<ChangedBody, ApiError> {
     let ConfigureBody { settings } = body.parse(r#"{"settings":{"moves-in-flight":"32"}}"#)?;
-    Ok(changed(api.cluster.partitions().configure(settings).await?))
+    Ok(changed(call.cluster.partitions().configure(settings).await?))
 }

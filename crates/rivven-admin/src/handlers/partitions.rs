@@ -123,11 +123,10 @@ operation! {
     answer: create_topic
 }
 
-async fn create_topic(
-    CreateTopic { body }: CreateTopic,
-    Call { api, .. }: Call,
-) -> Result<CreatedTopicBody, ApiError> {
-    let topic = body.parse(r#"{"name":"orders","partitions":12,"replication_factor":3}"#)?;
+async fn create_topic(request: CreateTopic, call: Call) -> Result<CreatedTopicBody, ApiError> {
+    let topic = request
+        .body
+        .parse(r#"{"name":"orders","partitions":12,"replication_factor":3}"#)?;
     let settings = topic.settings.into_iter();
     let mut spec = settings.fold(TopicSpec::new(topic.partitions), |spec, (key, value)| {
         spec.setting(key, value)
@@ -135,8 +134,8 @@ async fn create_topic(
     if let Some(factor) = topic.replication_factor {
         spec = spec.replication_factor(factor);
     }
-    let id = api.cluster.partitions().create_topic(&topic.name, spec).await?;
-    let map = api.cluster.partitions().assignments();
+    let id = call.cluster.partitions().create_topic(&topic.name, spec).await?;
+    let map = call.cluster.partitions().assignments();
     let notice = map.topic_of(id).and_then(TopicRef::pause_notice);
     Ok(CreatedTopicBody { id: id.0, notice })
 }
@@ -154,19 +153,25 @@ operation! {
     answer: change_topic
 }
 
-async fn change_topic(
-    ChangeTopic { name, body }: ChangeTopic,
-    Call { api, .. }: Call,
-) -> Result<ChangedBody, ApiError> {
-    let body = body.parse(r#"{"partitions":24,"settings":{"min-in-sync-replicas":"2"}}"#)?;
+async fn change_topic(request: ChangeTopic, call: Call) -> Result<ChangedBody, ApiError> {
+    let body = request
+        .body
+        .parse(r#"{"partitions":24,"settings":{"min-in-sync-replicas":"2"}}"#)?;
     let change = TopicChange {
         partitions: body.partitions,
         replication_factor: body.replication_factor,
         settings: body.settings,
     };
-    let mut answer = changed(api.cluster.partitions().change_topic(&name, change).await?);
-    let map = api.cluster.partitions().assignments();
-    let resized = map.topic(&name).filter(|_| body.replication_factor.is_some());
+    let mut answer = changed(
+        call.cluster
+            .partitions()
+            .change_topic(&request.name, change)
+            .await?,
+    );
+    let map = call.cluster.partitions().assignments();
+    let resized = map
+        .topic(&request.name)
+        .filter(|_| body.replication_factor.is_some());
     answer.notice = resized.and_then(TopicRef::pause_notice);
     Ok(answer)
 }
@@ -182,11 +187,10 @@ operation! {
     answer: delete_topic
 }
 
-async fn delete_topic(
-    DeleteTopic { name }: DeleteTopic,
-    Call { api, .. }: Call,
-) -> Result<ChangedBody, ApiError> {
-    Ok(changed(api.cluster.partitions().delete_topic(&name).await?))
+async fn delete_topic(request: DeleteTopic, call: Call) -> Result<ChangedBody, ApiError> {
+    Ok(changed(
+        call.cluster.partitions().delete_topic(&request.name).await?,
+    ))
 }
 
 /// Position in the assignments, such as `orders/3`.
@@ -256,11 +260,8 @@ operation! {
     answer: unclean_elections
 }
 
-async fn unclean_elections(
-    _: UncleanElections,
-    Call { api, .. }: Call,
-) -> Result<UncleanElectionsBody, ApiError> {
-    let map = api.cluster.partitions().assignments();
+async fn unclean_elections(_: UncleanElections, call: Call) -> Result<UncleanElectionsBody, ApiError> {
+    let map = call.cluster.partitions().assignments();
     let elections = map.unclean_elections().iter();
     let elections = elections.map(|election| UncleanElectionBody {
         topic_id: election.topic.0,
@@ -292,18 +293,14 @@ operation! {
     answer: elect_unclean, rules: |request, _| require_text("reason", &request.reason)
 }
 
-async fn elect_unclean(
-    ElectUnclean {
-        reason,
-        partition,
-        node,
-        topic,
-    }: ElectUnclean,
-    Call { api, .. }: Call,
-) -> Result<ChangedBody, ApiError> {
-    let partitions = api.cluster.partitions();
-    let elected = partitions.elect_unclean(&topic, partition, node, &reason).await;
-    elected.map(changed).map_err(|error| of_topic(&topic, error))
+async fn elect_unclean(request: ElectUnclean, call: Call) -> Result<ChangedBody, ApiError> {
+    let partitions = call.cluster.partitions();
+    let elected = partitions
+        .elect_unclean(&request.topic, request.partition, request.node, &request.reason)
+        .await;
+    elected
+        .map(changed)
+        .map_err(|error| of_topic(&request.topic, error))
 }
 
 operation! {
@@ -319,12 +316,13 @@ operation! {
     answer: positions
 }
 
-async fn positions(
-    Positions { partition, topic }: Positions,
-    Call { api, .. }: Call,
-) -> Result<PositionsBody, ApiError> {
-    let positions = api.cluster.partitions().positions(&topic, partition).await;
-    let positions = positions.map_err(|error| of_topic(&topic, error))?;
+async fn positions(request: Positions, call: Call) -> Result<PositionsBody, ApiError> {
+    let positions = call
+        .cluster
+        .partitions()
+        .positions(&request.topic, request.partition)
+        .await;
+    let positions = positions.map_err(|error| of_topic(&request.topic, error))?;
     let replicas = positions.into_iter().map(|(node, position)| PositionBody {
         node,
         epoch: position.epoch.0,
@@ -343,8 +341,8 @@ operation! {
     answer: progress
 }
 
-async fn progress(_: Rebalance, Call { api, .. }: Call) -> Result<RebalanceBody, ApiError> {
-    let cluster = &api.cluster;
+async fn progress(_: Rebalance, call: Call) -> Result<RebalanceBody, ApiError> {
+    let cluster = &call.cluster;
     let nodes = cluster.partitions().progress().await;
     let running = cluster.partitions().rebalance();
     let rebalance = running.map(|running| RebalanceStateBody {
@@ -380,13 +378,10 @@ operation! {
     answer: plan_rebalance, rules: |request, _| request.plan.check()
 }
 
-async fn plan_rebalance(
-    PlanRebalance { plan: query }: PlanRebalance,
-    Call { api, .. }: Call,
-) -> Result<PlanBody, ApiError> {
+async fn plan_rebalance(request: PlanRebalance, call: Call) -> Result<PlanBody, ApiError> {
     Ok(plan_body(
-        &api.cluster,
-        &query.check()?.plan(&api.cluster).await?,
+        &call.cluster,
+        &request.plan.check()?.plan(&call.cluster).await?,
         None,
     ))
 }
@@ -402,13 +397,10 @@ operation! {
     answer: start_rebalance, rules: |request, _| request.plan.check()
 }
 
-async fn start_rebalance(
-    StartRebalance { plan: query }: StartRebalance,
-    Call { api, .. }: Call,
-) -> Result<PlanBody, ApiError> {
-    let plan = query.check()?.plan(&api.cluster).await?;
-    let id = api.cluster.partitions().start_rebalance(&plan).await?;
-    Ok(plan_body(&api.cluster, &plan, id))
+async fn start_rebalance(request: StartRebalance, call: Call) -> Result<PlanBody, ApiError> {
+    let plan = request.plan.check()?.plan(&call.cluster).await?;
+    let id = call.cluster.partitions().start_rebalance(&plan).await?;
+    Ok(plan_body(&call.cluster, &plan, id))
 }
 
 operation! {
@@ -444,13 +436,9 @@ operation! {
     answer: |request, call| control_rebalance(request.id, RebalanceAction::Cancel, call)
 }
 
-async fn control_rebalance(
-    id: u64,
-    action: RebalanceAction,
-    Call { api, .. }: Call,
-) -> Result<ChangedBody, ApiError> {
+async fn control_rebalance(id: u64, action: RebalanceAction, call: Call) -> Result<ChangedBody, ApiError> {
     Ok(changed(
-        api.cluster.partitions().control_rebalance(id, action).await?,
+        call.cluster.partitions().control_rebalance(id, action).await?,
     ))
 }
 

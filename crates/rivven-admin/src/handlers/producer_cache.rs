@@ -2,12 +2,13 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use rivven_cluster::{TopicId, transport::TaskGroup};
 use rivven_log::Producer;
+use rivven_types::internal::lock;
 use tokio::time::{Instant, sleep};
 
 /// A cached producer is dropped after it has been unused for this long.
@@ -77,7 +78,7 @@ impl<P: Clone + Send + 'static> ProducerCache<P> {
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<TopicId, Cached<P>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

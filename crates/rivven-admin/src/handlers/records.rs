@@ -81,20 +81,18 @@ operation! {
     answer: append, rules: |request, rules| rules.keys = keys_of(&request.topic)
 }
 
-async fn append(
-    AppendRecords { topic, body }: AppendRecords,
-    Call { api, .. }: Call,
-) -> Result<AppendedBody, ApiError> {
+async fn append(request: AppendRecords, call: Call) -> Result<AppendedBody, ApiError> {
+    let body = request.body;
     let bytes = body.bytes().len();
     let decode = move || body.parse_as::<Append>(r#"{"records":[{"key":"k","value":"v"}]}"#);
-    let records = api.workers.run(bytes, decode).await?.records;
+    let records = call.workers.run(bytes, decode).await?.records;
     let records =
         records.map_err(|cause| ApiError::new(codes::BAD_RECORD, cause, "correct it; none is stored"))?;
     if records.is_empty() {
         let remedy = "send at least one record";
         return Err(ApiError::new(codes::INVALID_APPEND, "`records` is empty", remedy));
     }
-    let producer = producer(&api, &topic).await?;
+    let producer = producer(&call, &request.topic).await?;
     let mut places = vec![PlaceBody::default(); records.len()];
     let mut by_partition = BTreeMap::<u32, (PartitionLog, Vec<usize>, Vec<NewRecord>)>::new();
     for (index, Addressed { partition, record }) in records.into_iter().enumerate() {
@@ -178,23 +176,14 @@ operation! {
     respond: read, rules: |request, rules| rules.polls(keys_of(&request.topic), request.wait_ms)
 }
 
-async fn read(
-    ReadRecords {
-        topic,
-        partition,
-        offset,
-        moment,
-        epoch,
-        limit,
-        wait_ms,
-    }: ReadRecords,
-    call: Call,
-) -> Answer {
-    let epoch = LeaderEpoch(epoch.unwrap_or(0));
-    let limit = limit.map_or(MAX_RECORDS, |limit| MAX_RECORDS.min(limit as usize));
-    let wait = Wait::of(wait_ms);
-    let log = client(&call.api).partition(&topic, partition).await?;
-    let from = match (offset, moment.time_ms()?) {
+async fn read(request: ReadRecords, call: Call) -> Answer {
+    let epoch = LeaderEpoch(request.epoch.unwrap_or(0));
+    let limit = request
+        .limit
+        .map_or(MAX_RECORDS, |limit| MAX_RECORDS.min(limit as usize));
+    let wait = Wait::of(request.wait_ms);
+    let log = client(&call).partition(&request.topic, request.partition).await?;
+    let from = match (request.offset, request.moment.time_ms()?) {
         (Some(offset), None) => Position::new(epoch, offset),
         (None, Some(time_ms)) => Position::new(Position::EMPTY.epoch, log.offset_at_time(time_ms).await?),
         (None, None) => Position::new(Position::EMPTY.epoch, log.offsets().await?.start),
@@ -217,8 +206,8 @@ async fn read(
         }
     }
     let bytes = fetched.records.iter().take(limit).map(size).sum();
-    let encode = move || ok(&Page::new(partition, from, fetched, limit));
-    call.api.workers.run(bytes, encode).await
+    let encode = move || ok(&Page::new(request.partition, from, fetched, limit));
+    call.workers.run(bytes, encode).await
 }
 
 operation! {
@@ -236,16 +225,9 @@ operation! {
     answer: delete, rules: |request, rules| rules.keys = format!("rivven/deleted-records/{}/", request.topic)
 }
 
-async fn delete(
-    DeleteRecords {
-        topic,
-        partition,
-        before,
-    }: DeleteRecords,
-    Call { api, .. }: Call,
-) -> Result<DeletedRecordsBody, ApiError> {
-    let log = client(&api).partition(&topic, partition).await?;
+async fn delete(request: DeleteRecords, call: Call) -> Result<DeletedRecordsBody, ApiError> {
+    let log = client(&call).partition(&request.topic, request.partition).await?;
     Ok(DeletedRecordsBody {
-        start: log.delete_before(before).await?,
+        start: log.delete_before(request.before).await?,
     })
 }

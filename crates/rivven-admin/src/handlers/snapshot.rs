@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// Maximum number of concurrent backups. Each keeps a snapshot file on disk until it is sent.
-pub const MAX_BACKUPS: usize = 2;
+pub(crate) const MAX_BACKUPS: usize = 2;
 
 /// Time limit for writing the snapshot.
 const SNAPSHOT_TIME: Duration = Duration::from_mins(10);
@@ -72,8 +72,8 @@ operation! {
 }
 
 /// Answers with a backup as the body. An aborted body is shorter than its `Content-Length`.
-async fn save(request: Snapshot, Call { api, .. }: Call) -> Answer {
-    let permit = Arc::clone(&api.backups).try_acquire_owned().map_err(|_| {
+async fn save(request: Snapshot, call: Call) -> Answer {
+    let permit = Arc::clone(&call.backups).try_acquire_owned().map_err(|_| {
         ApiError::new(
             codes::TOO_MANY_BACKUPS,
             format!("this node serves {MAX_BACKUPS} backups already, a fixed limit"),
@@ -89,7 +89,7 @@ async fn save(request: Snapshot, Call { api, .. }: Call) -> Answer {
     } else if request.available {
         options = options.states(BackupStates::Available);
     }
-    let backup = api.cluster.backup(options).await?;
+    let backup = call.cluster.backup(options).await?;
     let headers = [
         (CONTENT_LENGTH.as_str(), backup.total_bytes().to_string()),
         (SNAPSHOT_INDEX_HEADER, backup.last_index().to_string()),
@@ -176,8 +176,8 @@ operation! {
     answer: refoundings
 }
 
-async fn refoundings(_: Refoundings, Call { api, .. }: Call) -> Result<RefoundingsBody, ApiError> {
-    let refoundings = api.cluster.refoundings().await;
+async fn refoundings(_: Refoundings, call: Call) -> Result<RefoundingsBody, ApiError> {
+    let refoundings = call.cluster.refoundings().await;
     Ok(RefoundingsBody {
         refoundings: refoundings.iter().map(RefoundingBody::of).collect(),
     })

@@ -19,7 +19,7 @@ fn keys_of(name: &str) -> String {
 }
 
 fn state(call: &Call, name: &str) -> Result<JsonHandle, ApiError> {
-    Ok(JsonHandle::new(&call.api.cluster, name)?.on_behalf_of(call.rights.clone()))
+    Ok(JsonHandle::new(&call.cluster, name)?.on_behalf_of(call.rights.clone()))
 }
 
 operation! {
@@ -39,23 +39,15 @@ operation! {
     respond: query, rules: |request, rules| rules.keys = keys_of(&request.name)
 }
 
-async fn query(
-    QueryState {
-        name,
-        json,
-        local,
-        at_least,
-    }: QueryState,
-    call: Call,
-) -> Answer {
-    let freshness = match (at_least, local) {
+async fn query(request: QueryState, call: Call) -> Answer {
+    let freshness = match (request.at_least, request.local) {
         (None, false) => Freshness::Linearizable,
         (None, true) => Freshness::Local,
         (Some(index), false) => Freshness::AtLeast(index),
         (Some(_), true) => return Err(bad_parameter("`at_least` and `local` exclude each other")),
     };
-    let query = checked(&Json::text(json.unwrap_or_else(|| "null".into())))?;
-    answer(state(&call, &name)?.query(freshness, query).await?)
+    let query = checked(&Json::text(request.json.unwrap_or_else(|| "null".into())))?;
+    answer(state(&call, &request.name)?.query(freshness, query).await?)
 }
 
 operation! {

@@ -19,18 +19,14 @@ operation! {
     answer: skip
 }
 
-async fn skip(
-    SkipCommand {
-        name,
-        skip: index,
-        lose_acknowledged: may_lose,
-    }: SkipCommand,
-    Call { api, .. }: Call,
-) -> Result<ChangedStateBody, ApiError> {
-    if may_lose {
-        api.cluster.skip_acknowledged_command(&name, index).await?;
+async fn skip(request: SkipCommand, call: Call) -> Result<ChangedStateBody, ApiError> {
+    let name = request.name;
+    if request.lose_acknowledged {
+        call.cluster
+            .skip_acknowledged_command(&name, request.skip)
+            .await?;
     } else {
-        api.cluster.skip_command(&name, index).await?;
+        call.cluster.skip_command(&name, request.skip).await?;
     }
     Ok(ChangedStateBody { name })
 }
@@ -46,10 +42,8 @@ operation! {
     answer: delete
 }
 
-async fn delete(
-    DeleteState { name }: DeleteState,
-    Call { api, .. }: Call,
-) -> Result<ChangedStateBody, ApiError> {
-    api.cluster.delete_state(&name).await?;
+async fn delete(request: DeleteState, call: Call) -> Result<ChangedStateBody, ApiError> {
+    let name = request.name;
+    call.cluster.delete_state(&name).await?;
     Ok(ChangedStateBody { name })
 }

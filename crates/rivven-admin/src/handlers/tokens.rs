@@ -74,7 +74,7 @@ operation! {
     respond: create
 }
 
-async fn create(CreateToken { body }: CreateToken, Call { api, .. }: Call) -> Answer {
+async fn create(CreateToken { body }: CreateToken, call: Call) -> Answer {
     let CreateTokenBody {
         name,
         role,
@@ -94,7 +94,7 @@ async fn create(CreateToken { body }: CreateToken, Call { api, .. }: Call) -> An
     })?;
     let access = Access::new(role, grants).map_err(|error| Explanation::new(codes::BAD_GRANT, error))?;
     let life = life_s.map_or(DEFAULT_LIFE, Duration::from_secs);
-    let (secret, token) = api.cluster.create_api_token(name, access, life).await?;
+    let (secret, token) = call.cluster.create_api_token(name, access, life).await?;
     let created = ok(&CreatedTokenBody {
         token: secret.to_text().to_string(),
         name: token.name,
@@ -121,7 +121,7 @@ operation! {
     answer: revoke
 }
 
-async fn revoke(RevokeToken { name }: RevokeToken, Call { api, .. }: Call) -> Result<Value, ApiError> {
-    api.cluster.revoke_api_token(name).await?;
+async fn revoke(RevokeToken { name }: RevokeToken, call: Call) -> Result<Value, ApiError> {
+    call.cluster.revoke_api_token(name).await?;
     Ok(json!({}))
 }

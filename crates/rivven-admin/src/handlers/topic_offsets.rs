@@ -41,17 +41,15 @@ operation! {
 }
 
 /// Reads with the rights of the node, because a caller who may view the cluster need not be allowed its keys.
-async fn gather(
-    TopicOffsets { topic }: TopicOffsets,
-    Call { api, .. }: Call,
-) -> Result<TopicOffsetsBody, ApiError> {
-    let manager = api.cluster.partitions();
-    let id = records::client(&api).partition(&topic, 0).await?.topic_id();
-    let mut partitions = assignments(&api, id);
+async fn gather(request: TopicOffsets, call: Call) -> Result<TopicOffsetsBody, ApiError> {
+    let topic = request.topic;
+    let manager = call.cluster.partitions();
+    let id = records::client(&call).partition(&topic, 0).await?.topic_id();
+    let mut partitions = assignments(&call, id);
     let is_stored = manager.assignments().effective().in_sync() != InSyncRule::LiveReplica;
     let led = partitions.iter().filter(|of| is_stored && of.leader.is_some());
     let led = led.map(|of| (topic.clone(), of.partition)).collect();
-    let (mut ranges, sizes) = tokio::join!(ask_leaders(&api, led), manager.sizes(id));
+    let (mut ranges, sizes) = tokio::join!(ask_leaders(&call, led), manager.sizes(id));
     for of in &mut partitions {
         of.bytes = sizes.get(&of.partition).copied();
         if let Some(range) = ranges.remove(&(topic.clone(), of.partition)).flatten() {
@@ -68,8 +66,8 @@ async fn gather(
         groups: None,
         more_groups: 0,
     };
-    let complete = timeout(SECOND_STEP_TIME, with_groups(&api, id, body.clone()));
-    let (complete, mut ends) = tokio::join!(complete, replica_ends(&api, &body));
+    let complete = timeout(SECOND_STEP_TIME, with_groups(&call, id, body.clone()));
+    let (complete, mut ends) = tokio::join!(complete, replica_ends(&call, &body));
     let mut body = complete.ok().and_then(Result::ok).unwrap_or(body);
     for of in &mut body.partitions {
         of.replica_end = ends.remove(&of.partition).flatten();

@@ -42,7 +42,7 @@ operation! {
 
 async fn run(Txn { options, body }: Txn, call: Call) -> Result<TxnDoneBody, ApiError> {
     let body = body.parse(r#"{"then":[{"put":{"key":"k","value":"v"}}]}"#)?;
-    check_length(&call.api.cluster, &body)?;
+    check_length(&call.cluster, &body)?;
     let txn = transaction(body)?;
     let then = changes(&txn.then);
     let otherwise = changes(&txn.otherwise);
@@ -73,11 +73,8 @@ operation! {
     answer: delete_prefix, rules: check_deletion
 }
 
-async fn delete_prefix(
-    DeleteKeys { prefix, options }: DeleteKeys,
-    call: Call,
-) -> Result<DeletedKeysBody, ApiError> {
-    let done = options.kv(&call).txn(deletion(&prefix)).await?;
+async fn delete_prefix(request: DeleteKeys, call: Call) -> Result<DeletedKeysBody, ApiError> {
+    let done = request.options.kv(&call).txn(deletion(&request.prefix)).await?;
     let result = done.results.first().map(result).unwrap_or_default();
     Ok(DeletedKeysBody {
         revision: done.revision,

@@ -65,16 +65,10 @@ operation! {
 
 /// Watches keys from the revision after the header `Last-Event-ID` of a client that reconnects, else from the parameter
 /// `from_revision`, which such a client repeats unchanged. Without both, sends a snapshot of the current keys first.
-async fn keys(
-    Watch {
-        prefix,
-        from_revision,
-    }: Watch,
-    call: Call,
-) -> Answer {
+async fn keys(request: Watch, call: Call) -> Answer {
     let last_seen = call.headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty());
     let from_revision = match last_seen {
-        None => from_revision,
+        None => request.from_revision,
         Some(id) => {
             let revision = id.to_str().ok().and_then(|id| id.parse::<u64>().ok());
             let revision = revision
@@ -93,7 +87,7 @@ async fn keys(
             WatchFrom::Revision(revision)
         }
     };
-    let watch = KeyUpdates::new(&call, KeyRange::prefix(prefix.unwrap_or_default()), from)?;
+    let watch = KeyUpdates::new(&call, KeyRange::prefix(request.prefix.unwrap_or_default()), from)?;
     Ok(events(permit, in_pieces(watch, next_pieces)))
 }
 
@@ -171,21 +165,20 @@ operation! {
 async fn status(_: Status, call: Call) -> Answer {
     match call.follows {
         true => serve_status(&call),
-        false => ok(&status_body(call.api.cluster.status())),
+        false => ok(&status_body(call.cluster.status())),
     }
 }
 
 /// Sends the current status of the node, then the latest status after each change.
 fn serve_status(call: &Call) -> Answer {
-    let api = &call.api;
-    let of_status = acquire(&api.status_watches, call).ok_or_else(|| {
+    let of_status = acquire(&call.status_watches, call).ok_or_else(|| {
         too_many(
             format!("this node serves {MAX_STATUS_WATCHES} watches of its status already"),
             "end one, or poll GET /v1/status",
         )
     })?;
     let permit = acquire_permit(call)?;
-    let active = (api.cluster.watch(), Duration::ZERO);
+    let active = (call.cluster.watch(), Duration::ZERO);
     let texts = stream::unfold(Some(active), |active| async {
         let (mut watch, pause) = active?;
         // The indexes of a busy node change with every write.
@@ -201,10 +194,9 @@ fn serve_status(call: &Call) -> Answer {
 }
 
 pub(super) fn acquire_permit(call: &Call) -> Result<FairPermit, ApiError> {
-    let api = &call.api;
-    acquire(&api.watches, call).ok_or_else(|| {
-        let full = format!("this node serves {} watches already", api.max_watches);
-        if api.max_watches == MAX_WATCHES {
+    acquire(&call.watches, call).ok_or_else(|| {
+        let full = format!("this node serves {} watches already", call.max_watches);
+        if call.max_watches == MAX_WATCHES {
             return too_many(full, "ask another node, or end a watch");
         }
         too_many(

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// Maximum number of partly sent answers of a node: the watches and backups that it serves, and some more.
-pub const MAX_UNFINISHED_ANSWERS: usize = 96;
+const MAX_UNFINISHED_ANSWERS: usize = 96;
 
 /// Maximum number of partly sent answers per caller.
 const MAX_PER_CALLER: usize = 8;

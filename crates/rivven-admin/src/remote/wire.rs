@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::{access::check::OverQuic, server::MAX_HEADER_BYTES, service::MAX_BODY_BYTES};
 
 /// Maximum size of one part of an answer: 1 MiB.
-pub const MAX_PART_BYTES: usize = 1 << 20;
+pub(crate) const MAX_PART_BYTES: usize = 1 << 20;
 
 /// Maximum size of a request. A body that is slightly too long still reaches the check that explains the limit.
 const MAX_REQUEST: usize = 2 * MAX_BODY_BYTES + MAX_HEADER_BYTES;
@@ -66,7 +66,7 @@ pub struct RemoteAnswer {
 /// Part of the body of an answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnswerPart {
-    /// Next bytes of the body, at most [`MAX_PART_BYTES`]. Empty if there were none for some seconds.
+    /// Next bytes of the body, at most 1 MiB. Empty if there were none for some seconds.
     pub bytes: Bytes,
     /// Number with which to request the next part; `None` at the end of the body.
     pub next: Option<u64>,

@@ -5,13 +5,13 @@ use std::time::Duration;
 /// Longest wait for the headers of a request to the admin API, including the idle time of a persistent connection.
 ///
 /// Load balancers usually reuse a connection for 60 s, and fail a request if the server has closed it before.
-pub const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
+pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
 /// Longest wait for the headers of a request to the health endpoints, including idle time.
-pub const HEALTH_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const HEALTH_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of the request line and the headers, in bytes.
 pub const MAX_HEADER_BYTES: usize = 64 * 1024;
 /// Maximum number of headers in a request.
-pub const MAX_HEADERS: usize = 64;
+pub(crate) const MAX_HEADERS: usize = 64;
 
 /// Encryption of the connections of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use tokio::{
 ///
 /// A kernel reports free buffer space only once about a megabyte of it is free, so a client that reads less than that
 /// in this time may be disconnected too.
-pub const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Stream whose writes fail when the peer has accepted no data for [`WRITE_TIMEOUT`].
 ///

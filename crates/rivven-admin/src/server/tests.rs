@@ -10,7 +10,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::*;
+use super::{policy::HEADER_TIMEOUT, *};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 

@@ -35,7 +35,7 @@ pub(super) fn read<'a>(call: &'a Call, route: &Route, run: &'a Run) -> BoxFuture
     let attempt = move || async move {
         // Read the version of the partition map before building the response, so that the version is never newer
         // than the response.
-        let version = shows_partition_map.then(|| call.api.cluster.partitions().assignments().generation());
+        let version = shows_partition_map.then(|| call.cluster.partitions().assignments().generation());
         let mut response = run(call.clone(), Bytes::new()).await?;
         if let Some(version) = version {
             conditions::tag(&mut response, version, true);
@@ -44,8 +44,7 @@ pub(super) fn read<'a>(call: &'a Call, route: &Route, run: &'a Run) -> BoxFuture
         let conditions = Conditions::of(&call.headers).unwrap_or_default();
         Ok::<_, ApiError>(Rest::split(conditions.check(response)).await)
     };
-    call.api
-        .admission
+    call.admission
         .serve(&call.rights, cost, 0, deadline(), attempt)
         .map(move |parts| Rest::join(parts).map_err(|error| with_retry_after(call, cost, error)))
         .boxed()
@@ -62,8 +61,7 @@ pub(super) fn write<'a>(call: &'a Call, cost: Cost, run: &'a Run, body: Bytes) -
             Ok::<_, ApiError>(Rest::split(run(call.clone(), body).await?).await)
         }
     };
-    call.api
-        .admission
+    call.admission
         .serve(&call.rights, cost, len, deadline(), attempt)
         .map(move |parts| Rest::join(parts).map_err(|error| with_retry_after(call, cost, error)))
         .boxed()
@@ -75,11 +73,11 @@ fn with_retry_after(call: &Call, cost: Cost, error: ApiError) -> ApiError {
     if error.explanation.class != ErrorClass::Throttled {
         return error;
     }
-    let wait = match call.api.admission.time_until_turn(&call.rights, cost) {
+    let wait = match call.admission.time_until_turn(&call.rights, cost) {
         // Two quotas can cause this error: the quota of admission control, and the separate quota that Raft keeps for
         // key-value requests. Admission control reports no wait, so ask the Raft quota. With 0 bytes, `charge_answer`
         // charges nothing, and only returns the time to wait.
-        Duration::ZERO => call.api.cluster.charge_answer(call.rights.name(), 0),
+        Duration::ZERO => call.cluster.charge_answer(call.rights.name(), 0),
         wait => wait,
     };
     error.with(RETRY_AFTER, (wait.as_secs() + 1).into())

@@ -28,7 +28,7 @@ use super::{
 };
 
 /// Creates the socket that connects to an address.
-pub type MakeSocket = Arc<dyn Fn(SocketAddr) -> io::Result<TcpSocket> + Send + Sync>;
+pub(crate) type MakeSocket = Arc<dyn Fn(SocketAddr) -> io::Result<TcpSocket> + Send + Sync>;
 
 /// Place of the admin API in another server, such as a proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -61,7 +61,7 @@ impl AdminClient {
 
     /// Uses the token in the file that the node names if it wants one, and if this user may read it.
     #[must_use]
-    pub const fn with_named_token(mut self) -> Self {
+    pub(crate) const fn with_named_token(mut self) -> Self {
         self.uses_named_token = true;
         self
     }

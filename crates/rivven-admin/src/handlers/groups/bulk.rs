@@ -66,7 +66,7 @@ async fn delete(
     call: Call,
 ) -> Result<DeletedGroupsBody, ApiError> {
     let groups = groups_of(&call);
-    let topic = topic.map(|name| find_topic(&call.api, name)).transpose()?;
+    let topic = topic.map(|name| find_topic(&call, name)).transpose()?;
     let (candidates, next) = match (name, prefix, wants_all) {
         (Some(name), None, false) => {
             let group = groups
