@@ -60,7 +60,7 @@ pub(crate) async fn best_first(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId
 pub(crate) async fn better_connected(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId> {
     let local = peers.context.local.node;
     let time_limit = count_timeout(&peers.published);
-    ranked(peers, voters, local, time_limit, |links, own| links > own).await
+    ranked(peers, voters, Some(local), time_limit, |links, own| links > own).await
 }
 
 /// Returns the `voters` that are connected to at least as many nodes as `leader`, the best connected first.
@@ -69,7 +69,7 @@ pub(crate) async fn as_well_connected(peers: &Peers, leader: NodeId, voters: Vec
         return voters;
     }
     let time_limit = count_timeout(&peers.published);
-    ranked(peers, voters, leader, time_limit, |links, own| links >= own).await
+    ranked(peers, voters, Some(leader), time_limit, |links, own| links >= own).await
 }
 
 /// Returns the `voters` whose round trip to a quorum is well below the maximum that the election timeout allows. The
@@ -97,12 +97,17 @@ pub(crate) async fn near_a_quorum(peers: &Peers, voters: Vec<NodeId>) -> Vec<Nod
 async fn ranked(
     peers: &Peers,
     voters: Vec<NodeId>,
-    leader: NodeId,
+    leader: Option<NodeId>,
     time_limit: Duration,
     qualify: fn(u64, u64) -> bool,
 ) -> Vec<NodeId> {
     let ask = |voter| async move { (voter, links_of(peers, voter, time_limit).await) };
-    let own = links_of(peers, leader, time_limit);
+    let own = async {
+        match leader {
+            Some(leader) => links_of(peers, leader, time_limit).await,
+            None => 0,
+        }
+    };
     let (own, mut others) = tokio::join!(own, join_all(voters.into_iter().map(ask)));
     others.retain(|&(_, links)| qualify(links, own));
     others.sort_unstable_by_key(|&(voter, links)| (Reverse(links), voter));
