@@ -24,15 +24,6 @@ pub(crate) struct SelfReport {
     pub(crate) renewed: Option<Duration>,
 }
 
-impl SelfReport {
-    /// Report of a node without any fault.
-    pub(crate) const FIT: Self = Self {
-        writing: Duration::ZERO,
-        slowest: Duration::ZERO,
-        renewed: Some(Duration::ZERO),
-    };
-}
-
 /// Conclusion about a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fitness {

@@ -6,6 +6,15 @@ use rivven_types::{BootEpoch, InstanceId, internal::SplitMix64};
 use super::{Fitness::*, *};
 use crate::fitness::renewals::REHEARSALS;
 
+impl SelfReport {
+    /// Report of a node without any fault.
+    const FIT: Self = Self {
+        writing: Duration::ZERO,
+        slowest: Duration::ZERO,
+        renewed: Some(Duration::ZERO),
+    };
+}
+
 const STEP: Duration = Duration::from_millis(100);
 
 /// Condition of a node, which begins after one healthy second.
