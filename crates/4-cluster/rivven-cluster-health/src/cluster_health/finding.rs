@@ -134,6 +134,12 @@ impl Survey {
         known.or_else(|| sent.find(|relations| relations.code == code).cloned())
     }
 
+    /// Whether `effect` ends when `cause` is resolved.
+    pub(super) fn explains(&self, cause: &HealthFinding, effect: &HealthFinding) -> bool {
+        let relations = || self.relations(&cause.code).zip(self.relations(&effect.code));
+        cause.shares_a_node(effect) && relations().is_some_and(|(cause, effect)| cause.explains(&effect))
+    }
+
     /// [`HealthFinding::of`] with the address and the paths of the first of `nodes`.
     pub(super) fn finding(&self, kind: impl Into<FindingKind>, nodes: &[NodeId]) -> HealthFinding {
         let kind: FindingKind = kind.into();
@@ -192,17 +198,9 @@ pub(super) fn command_of(action: &Action) -> String {
 
 /// Moves each finding that another one explains to the effects of its first cause, so that one fault gives one finding.
 pub(super) fn fold(survey: &Survey, findings: Vec<HealthFinding>) -> Vec<HealthFinding> {
-    let related: Vec<(&HealthFinding, Option<Relations>)> = findings
-        .iter()
-        .map(|finding| (finding, survey.relations(&finding.code)))
-        .collect();
     let cause_of = |at: &usize| {
-        let (effect, of_effect) = related.get(*at)?;
-        let of_effect = of_effect.as_ref()?;
-        related.iter().position(|(cause, of_cause)| {
-            let explains = of_cause.as_ref().is_some_and(|cause| cause.explains(of_effect));
-            explains && cause.shares_a_node(effect)
-        })
+        let effect = findings.get(*at)?;
+        findings.iter().position(|cause| survey.explains(cause, effect))
     };
     // The kinds of services may form a cycle. A finding whose chain of causes does not end stays on its own.
     let root_of = |at: usize| {

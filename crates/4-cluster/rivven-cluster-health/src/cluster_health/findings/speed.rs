@@ -268,7 +268,7 @@ fn add_shared(
         .filter(|(node, report)| have(*node, report))
         .partition(|(node, _)| {
             let own = HealthFinding::of(kind, &[*node]);
-            findings.iter().any(|cause| cause.explains(&own))
+            findings.iter().any(|cause| survey.explains(cause, &own))
         });
     findings.extend([unexplained, explained].iter().filter_map(|sick| {
         let (_, first) = sick.first()?;
