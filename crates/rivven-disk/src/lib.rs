@@ -36,17 +36,25 @@ use std::{
 
 use self::names::temporary_path;
 pub use self::{
-    access::{is_foreign, is_open_for_writing, restrict_dir},
     allocation::allocatable,
     ballast::Ballast,
-    descriptors::{is_out_of_descriptors, max_open_files},
-    file::{File, is_full, write_anew},
-    file_system::{FileSystem, read_only_remedy},
+    file::{File, is_full},
     names::{create_dir, exists, is_dir, is_writable, names, remove, remove_dir, rename, sync_dir},
-    paced::{PacedSync, PacedWriter},
+    paced::PacedWriter,
     pages::Pages,
-    simulated::{DiskCounts, SimulatedFiles, is_simulated, volume::SimulatedVolume},
+    simulated::{DiskCounts, SimulatedFiles, volume::SimulatedVolume},
     space::{Space, space},
+};
+
+// For the other crates of this workspace. These may change in any release.
+#[doc(hidden)]
+pub use self::{
+    access::{is_foreign, is_open_for_writing, restrict_dir},
+    descriptors::{is_out_of_descriptors, max_open_files},
+    file::write_anew,
+    file_system::{FileSystem, read_only_remedy},
+    paced::PacedSync,
+    simulated::is_simulated,
     unreadable::is_unreadable,
 };
 

@@ -331,7 +331,7 @@ impl Swim {
 
     /// Number of live members, including this node.
     #[must_use]
-    pub const fn live_count(&self) -> usize {
+    pub(crate) const fn live_count(&self) -> usize {
         self.members.live_count() + 1
     }
 

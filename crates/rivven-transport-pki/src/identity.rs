@@ -50,30 +50,42 @@ use crate::clock::WallClock;
 use check::VerifyOptions;
 use files::{Files, private_key};
 
-pub use api_secret::{ApiSecret, ApiSecretHash};
 pub use authority::CertificateAuthority;
-pub use error::{BadNodes, IdentityError, clock_says};
-pub use files::{CA_FILE, CA_KEY_FILE, CERT_FILE, GOSSIP_KEY_FILE, KEY_FILE, read_key};
+pub use error::{BadNodes, IdentityError};
 pub use issued::IssuedIdentity;
 pub use layout::{
-    AccessChange, Issued, issue_client, issue_node, issue_to, issue_with_access, node_dir_name,
-    subject_dir_name, write_cluster, write_cluster_with,
+    AccessChange, Issued, issue_client, issue_node, issue_to, issue_with_access, write_cluster,
+    write_cluster_with,
 };
-pub use name::{CertificateName, NodeName, SanTemplate, SanTemplateError, dns_name};
-pub use own::create_own;
-pub use permit::FoundingPermit;
-pub use request::{MAX_REQUEST, request_key};
-pub use rotation::{OLD_CA_FILE, OLD_CA_KEY_FILE, Rotation, RotationStage};
-pub use signature::{Authorities, MemberSignature, SignatureError, SignerAuthority};
-pub use trust_update::TrustUpdate;
+pub use name::{CertificateName, NodeName, SanTemplate, SanTemplateError};
+pub use request::MAX_REQUEST;
+pub use signature::{Authorities, SignatureError};
 pub use validity::Validity;
 pub(crate) use validity::validity;
-pub use watch::{IdentityWatch, RELOAD_INTERVAL};
+pub use watch::IdentityWatch;
 
 pub use rivven_transport_rpc::identity::{
-    Access, AccessError, AccessRole, CLOCK_TOLERANCE_S, CertificateRecord, DELETED_RECORDS, Holder, KeyGrant,
-    KeyGrantError, KeyGrants, KeyHash, Label, ParseAccessRoleError, ParseNameError, PresentedCertificate,
-    Principal, Revocations, RevokedBy, Rights, Role, Roles, Subject, date_text,
+    Access, AccessError, AccessRole, CertificateRecord, DELETED_RECORDS, Holder, KeyGrant, KeyGrantError,
+    KeyGrants, KeyHash, Label, ParseAccessRoleError, ParseNameError, PresentedCertificate, Principal,
+    Revocations, RevokedBy, Rights, Role, Roles, Subject,
+};
+
+// For the other crates of this workspace. These may change in any release.
+#[doc(hidden)]
+pub use {
+    api_secret::{ApiSecret, ApiSecretHash},
+    error::clock_says,
+    files::{CA_FILE, CA_KEY_FILE, CERT_FILE, GOSSIP_KEY_FILE, KEY_FILE, read_key},
+    layout::{node_dir_name, subject_dir_name},
+    name::dns_name,
+    own::create_own,
+    permit::FoundingPermit,
+    request::request_key,
+    rivven_transport_rpc::identity::{CLOCK_TOLERANCE_S, date_text},
+    rotation::{OLD_CA_FILE, OLD_CA_KEY_FILE, Rotation, RotationStage},
+    signature::{MemberSignature, SignerAuthority},
+    trust_update::TrustUpdate,
+    watch::RELOAD_INTERVAL,
 };
 
 /// Verified certificate and key of a node, with the authorities it trusts. Cheap to clone.

@@ -20,19 +20,11 @@ mod udp;
 
 pub use call::{CallCtx, CallError, Caller, Outcome, check::PeerVerdict, trace::TraceContext};
 pub use fault::{FaultLayer, FaultProfile, FaultStats};
-pub use limits::{
-    MAX_CALL_TIME,
-    fair::{FairLimit, FairPermit, FairShare, Source},
-    flow::{FlowControl, FlowPermit},
-};
+pub use limits::{MAX_CALL_TIME, fair::Source};
 pub use memory::{LinkProfile, MemoryNetwork, MemoryNetworkError, MemorySocket, MemoryStats};
-pub use method::{CalledPartition, Class, Method, MethodSpec, decode, max_body, rejection::Rejection};
+pub use method::{Class, Method, MethodSpec, decode, max_body, rejection::Rejection};
 pub use metrics::METRICS;
-pub use network::{
-    AddressAnswer, MAX_PRESENTED, Network, PeerStatus, Transport,
-    link_fault::LinkFault,
-    tls::{ByteStream, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer, TlsServer},
-};
+pub use network::{AddressAnswer, MAX_PRESENTED, Network, PeerStatus, Transport, link_fault::LinkFault};
 pub use peer::{LinkEstimate, LocalIdentity, PathStats, PeerIdentity};
 pub use router::{Router, admission, claim::Claim, refused::Refused};
 pub use stream::{
@@ -42,8 +34,19 @@ pub use stream::{
 pub use task::{
     TaskGroup,
     lifecycle::{Lifecycle, Work},
-    supervisor::{Supervisor, TaskFailure},
 };
-pub use udp::{bind_udp, connect_udp, plain_addr};
 
 pub use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr};
+
+// For the other crates of this workspace. These may change in any release.
+#[doc(hidden)]
+pub use {
+    limits::{
+        fair::{FairLimit, FairPermit, FairShare},
+        flow::{FlowControl, FlowPermit},
+    },
+    method::CalledPartition,
+    network::tls::{ByteStream, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer, TlsServer},
+    task::supervisor::{Supervisor, TaskFailure},
+    udp::{bind_udp, connect_udp, plain_addr},
+};

@@ -86,7 +86,7 @@ impl CallMetrics {
     }
 
     /// Counts the start of a call with `node`, whose request has `len` bytes.
-    pub fn begin(&self, node: NodeId, class: Class, len: usize) -> CallInProgress {
+    pub(crate) fn begin(&self, node: NodeId, class: Class, len: usize) -> CallInProgress {
         let known = self.peers.load().get(&node).cloned();
         let peer = known.unwrap_or_else(|| self.register(node));
         let begun = CallInProgress {
@@ -154,7 +154,7 @@ impl Peer {
 
 /// Metrics of a call in progress. Counted as given up if dropped before its end.
 #[derive(Debug)]
-pub struct CallInProgress {
+pub(crate) struct CallInProgress {
     side: CallSide,
     peer: Arc<Peer>,
     class: Class,
@@ -196,7 +196,7 @@ impl CallInProgress {
     }
 
     /// Counts an answered call, whose response has `len` bytes.
-    pub fn answered(mut self, len: usize) {
+    pub(crate) fn answered(mut self, len: usize) {
         self.ended = true;
         let handles = self.handles();
         handles.answered.increment(1);

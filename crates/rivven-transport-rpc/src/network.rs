@@ -479,6 +479,7 @@ impl Transport {
 
     /// See [`Network::tls_server`].
     #[must_use]
+    #[doc(hidden)]
     pub fn tls_server(&self) -> Option<TlsServer> {
         self.network.tls_server()
     }

@@ -90,6 +90,7 @@ impl TaskGroup {
 
     /// Makes this handle, and the groups that are created from it, report failed tasks to `node`.
     #[must_use]
+    #[doc(hidden)]
     pub fn supervised_by(mut self, node: &Lifecycle) -> Self {
         self.supervisor = node.supervisor().clone();
         self
@@ -97,6 +98,7 @@ impl TaskGroup {
 
     /// Record of the essential tasks of the node that this group belongs to.
     #[must_use]
+    #[doc(hidden)]
     pub const fn supervisor(&self) -> &Supervisor {
         &self.supervisor
     }

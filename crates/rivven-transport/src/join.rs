@@ -9,7 +9,12 @@ mod client;
 
 pub use client::{JoinError, join};
 pub use rivven_transport_pki::join::{
-    IssuedToken, Join, JoinRequest, JoinResponse, JoinSecret, JoinToken, KeyHash, MAX_ADDRESSES,
-    MAX_TOKEN_TEXT, MAX_TOKENS, MakeTokenError, MemoryLedger, ParseTokenError, TOKEN_LIFE, TokenBook,
+    JoinSecret, JoinToken, KeyHash, MAX_ADDRESSES, MakeTokenError, MemoryLedger, ParseTokenError, TOKEN_LIFE,
     TokenId, TokenLedger, TokenRefusal, TokenSpec,
+};
+
+// For the other crates of this workspace. These may change in any release.
+#[doc(hidden)]
+pub use rivven_transport_pki::join::{
+    IssuedToken, Join, JoinRequest, JoinResponse, MAX_TOKEN_TEXT, MAX_TOKENS, TokenBook,
 };

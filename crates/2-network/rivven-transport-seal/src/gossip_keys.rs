@@ -20,6 +20,10 @@ mod store;
 mod tests;
 
 pub use key_ring_store::{AdoptError, CallerMembership, KeyRingStore};
-pub use plan::{Answer, KeyDemand, KeyMember, KeyStep, RotationPolicy, plan};
+pub use plan::{Answer, KeyDemand, KeyStep, RotationPolicy, plan};
 pub use rotation::{KeyRotation, RotationInput};
 pub use store::KeyFileError;
+
+// For the other crates of this workspace. These may change in any release.
+#[doc(hidden)]
+pub use plan::KeyMember;

@@ -106,7 +106,8 @@ impl SimMember {
 
     /// Mutable protocol core, for methods that are not commands.
     #[must_use]
-    pub const fn swim_mut(&mut self) -> &mut Swim {
+    #[cfg(test)]
+    pub(crate) const fn swim_mut(&mut self) -> &mut Swim {
         &mut self.swim
     }
 

@@ -159,7 +159,8 @@ impl CertificateAuthority {
     ///
     /// # Errors
     /// As [`Self::from_pem`]; `KeyMismatch` if the key belongs to none of them.
-    pub fn from_bundle(bundle: &str, key_pem: &str) -> Result<Self, IdentityError> {
+    #[cfg(test)]
+    pub(super) fn from_bundle(bundle: &str, key_pem: &str) -> Result<Self, IdentityError> {
         Self::read(
             sections(bundle),
             key_pem,
@@ -167,7 +168,7 @@ impl CertificateAuthority {
         )
     }
 
-    /// [`Self::from_bundle`] with the key in the file `key`. `ca` is the path of the bundle, for errors.
+    /// Reads the authority in `bundle` whose key is in the file `key`. `ca` is the path of the bundle, for errors.
     pub(super) fn load(bundle: &str, ca: &Path, key: &Path) -> Result<Self, IdentityError> {
         Self::read(sections(bundle), &read_key(key)?, (ca, key))
     }

@@ -83,6 +83,7 @@ impl IdentityWatch {
     /// # Errors
     /// [`IdentityError`]: an authority that this node trusts did not sign the update, this node's certificate is from none
     /// of the new authorities, or the file cannot be written. Nothing was changed.
+    #[doc(hidden)]
     pub fn change_trust(&self, update: &TrustUpdate) -> Result<(), IdentityError> {
         // Files that an operator has replaced a moment ago count too.
         self.reload()?;

@@ -95,7 +95,7 @@ impl Authorities {
         &self.provider
     }
 
-    /// Reads `ca.pem` in the directory `path`, or the file `path`; and the earlier authorities in [`OLD_CA_FILE`]
+    /// Reads `ca.pem` in the directory `path`, or the file `path`; and the earlier authorities in `ca-old.pem`
     /// beside it, if that exists.
     ///
     /// # Errors
@@ -142,6 +142,7 @@ impl NodeIdentity {
     /// Signs `digest`, the SHA-256 of data of the kind `purpose`. `None` if the provider cannot use the key for
     /// signatures.
     #[must_use]
+    #[doc(hidden)]
     pub fn sign(&self, purpose: &str, digest: &[u8; 32]) -> Option<MemberSignature> {
         let tls = self.provider().tls();
         let key = tls.key_provider.load_private_key(self.key()).ok()?;

@@ -135,6 +135,7 @@ impl Lifecycle {
 
     /// Record of the essential tasks of the node.
     #[must_use]
+    #[doc(hidden)]
     pub fn supervisor(&self) -> &Supervisor {
         &self.0.supervisor
     }
