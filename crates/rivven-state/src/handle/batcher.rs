@@ -150,7 +150,7 @@ impl Drop for Sending {
 
 impl Batcher {
     pub(super) fn new(route: Route) -> Result<Self, StateError> {
-        let id = random_bytes().map_err(|error| StateError::new(error.code(), &route.name, &error))?;
+        let id = random_bytes().map_err(|error| StateError::new(error.code(), &route.name, error))?;
         Ok(Self {
             route,
             id,
