@@ -12,7 +12,11 @@ use self::routes::routes;
 use crate::{
     access::permission::Permission,
     error::ApiError,
-    handlers::{Rules, operation::Run, watch},
+    handlers::{
+        Rules,
+        operation::{Route, Run},
+        watch,
+    },
     health::{HealthRoute, Livez, Readyz},
     query::Query,
 };

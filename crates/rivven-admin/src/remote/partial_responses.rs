@@ -9,7 +9,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use http_body_util::BodyExt as _;
-use hyper::{Response, StatusCode};
+use hyper::Response;
 use rivven_cluster::membership::InstanceId;
 use rivven_types::codes;
 use tokio::{
@@ -204,6 +204,8 @@ mod tests {
     use futures_util::{StreamExt as _, stream};
     use http_body_util::StreamBody;
     use hyper::body::Frame;
+
+    use hyper::StatusCode;
 
     use super::*;
     use crate::{error::plain, pieces::cut_off};

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use metrics::{counter, describe};
+use metrics::counter;
 use rivven_cluster::transport::{FairLimit, FairPermit, FairShare};
 use tokio::time::Instant;
 
@@ -70,7 +70,7 @@ pub(super) enum Entry {
 impl Limits {
     pub(super) fn new() -> Self {
         if let Some(metric) = METRICS.iter().find(|metric| metric.name == HTTP_REFUSED) {
-            describe(metric);
+            metric.describe();
         }
         let budget = FileBudget::of_process();
         let share = |permits, per_source| FairShare {
