@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use hyper::StatusCode;
 use rivven_cluster::{
     NodeId,
-    topics::{PartitionMap, SettingKey},
+    topics::{PartitionMap, RingError, SettingKey},
 };
+use rivven_types::Explanation;
 
 use super::{Call, listing::listing, operation::operation, paging::Paging, partitions::changed};
 use crate::{
@@ -114,7 +115,7 @@ operation! {
 }
 
 async fn ring(_: Ring, call: Call) -> Result<RingBody, ApiError> {
-    let ring = call.cluster.ring()?.snapshot();
+    let ring = call.cluster.ring().map_err(no_ring)?.snapshot();
     let shares = ring.shares();
     let nodes = shares.iter().map(|(node, share)| RingShareBody {
         name: node.name().to_string(),
@@ -138,8 +139,12 @@ operation! {
 }
 
 async fn ring_svg(_: RingSvg, call: Call) -> Answer {
-    let ring = call.cluster.ring()?.snapshot();
+    let ring = call.cluster.ring().map_err(no_ring)?.snapshot();
     Ok(plain(StatusCode::OK, SVG, ring.svg()))
+}
+
+fn no_ring(error: RingError) -> Explanation {
+    Explanation::from_message(error.code(), &error.to_string())
 }
 
 operation! {
