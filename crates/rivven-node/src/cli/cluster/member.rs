@@ -5,10 +5,10 @@ use std::{fmt, time::Duration};
 use clap::{Args, Subcommand, ValueEnum};
 use comfy_table::Table;
 use rivven_admin::internal::{
-    CertificatesBody, ChangeOptions, Encoded, MemberChangedBody, MemberPlanBody, MemberRole, MemberWaitBody,
+    CertificatesBody, ChangeOptions, Encoded, MemberChangedBody, MemberPlanBody, MemberWaitBody,
     MembershipBody, MembershipMemberBody, Operation as _, QuorumBody, ops,
 };
-use rivven_cluster::NodeId;
+use rivven_cluster::{NodeId, membership::MemberRole};
 use rivven_transport::identity::date_text;
 use rivven_types::codes;
 
