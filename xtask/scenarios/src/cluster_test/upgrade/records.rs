@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use rivven_admin::internal::ops;
 use rivven_cluster::NodeId;
 use rivven_node::harness::{Machine as _, STOP_GRACE, until};
 use tokio::time::{Instant, sleep};
