@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
+use rivven_admin::internal::ops;
 use rivven_cluster::NodeId;
 use rivven_node::{
     client::{AdminClient, ReadLevel},
@@ -66,7 +67,13 @@ impl Mixed {
         for id in self.harness.ids() {
             self.verify(id).await?;
         }
-        with_retries(async || Ok(self.client(WRITER)?.transfer_leader(WRITER).await?)).await?;
+        with_retries(async || {
+            Ok(self
+                .client(WRITER)?
+                .send(ops::TransferLeader { to: Some(WRITER) })
+                .await?)
+        })
+        .await?;
         self.harness.node_mut(RECEIVER)?.kill()?;
         let sent = self.write_until_purged().await?;
         self.harness.node_mut(WRITER)?.kill()?;
@@ -88,7 +95,7 @@ impl Mixed {
             let value: Bytes = words.flatten().take(VALUE_BYTES).collect();
             with_retries(async || Ok(self.client(WRITER)?.put(&key, value.clone()).await?)).await?;
             self.values.insert(key, value);
-            let missed = *first.get_or_insert(self.client(WRITER)?.status().await?.commit_index);
+            let missed = *first.get_or_insert(self.client(WRITER)?.send(ops::Status).await?.commit_index);
             let mut newer = self.snapshots(SENDER)?;
             newer.retain(|index| *index > missed);
             if let [one, other, ..] = newer[..] {

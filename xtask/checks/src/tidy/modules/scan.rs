@@ -68,9 +68,7 @@ pub(super) fn scan(text: &str) -> Module {
                 rest = after_item(item);
             }
             ("pub", ["use", import @ ..] | ["(", _, ")", "use", import @ ..]) => {
-                let known = module.uses.len();
                 rest = read_use(import, &[], false, &mut module.uses);
-                for import in module.uses.iter_mut().skip(known) {}
             }
             // A visibility names a module without using it.
             ("pub", ["(", "in", path @ ..]) => {
