@@ -19,7 +19,8 @@ mod quic;
 mod random;
 #[cfg(feature = "tls")]
 mod signing;
-#[cfg(all(test, feature = "tls"))]
+#[cfg(test)]
+#[cfg(feature = "tls")]
 mod testing;
 #[cfg(feature = "tls")]
 mod tls;
