@@ -194,6 +194,7 @@ impl Content {
 }
 
 /// How a journal file ends. See [`Content`].
+#[derive(Debug)]
 enum Ending {
     Clean,
     TornWrite {
