@@ -37,7 +37,6 @@ impl PartitionState {
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::*;
     use crate::{ApplyAt, PartitionCommand, testing::cluster};
 
     #[test]
