@@ -28,7 +28,7 @@ fn every_step_supersedes_the_one_before_and_a_later_term_every_step() {
     for [earlier, later] in steps.array_windows() {
         assert!(earlier.version() < later.version(), "{earlier:?}, {later:?}");
         assert_eq!(later.supersedes(Some(earlier)), Ok(true));
-        assert_eq!(earlier.supersedes(Some(&later)), Ok(false));
+        assert_eq!(earlier.supersedes(Some(later)), Ok(false));
         assert_eq!(earlier.supersedes(None), Ok(true));
     }
 }
