@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn the_lag_that_a_core_told_ends_with_it() {
         let value = Arc::new(AtomicU64::new(0));
-        let gauge = Gauge::from_arc(Arc::clone(&value));
+        let gauge = Gauge::from_arc(value.clone());
         let gauges = LagGauges(BTreeMap::from([(2, gauge.into())]));
         gauges.0.values().for_each(|gauge| gauge.set(7.0));
         let lag = || f64::from_bits(value.load(Ordering::Relaxed));
