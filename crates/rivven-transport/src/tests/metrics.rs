@@ -11,9 +11,8 @@ use metrics::{
     SharedString, Unit, set_default_local_recorder,
 };
 use rivven_transport_rpc::{
-    CallCtx, CallError, Class, MemoryNetwork, Rejection, Router, TransferCtx, TransferError, Transport,
-    internal::{CallMetrics, CallSide, MAX_LABELLED_PEERS},
-    methods,
+    CallCtx, CallError, MemoryNetwork, Rejection, Router, TransferCtx, TransferError, Transport,
+    internal::MAX_LABELLED_PEERS, methods,
 };
 use rivven_types::{ClusterId, NodeId};
 use tokio::{runtime::Handle, time::Instant};
@@ -172,18 +171,20 @@ async fn a_dropped_call_counts_as_given_up() {
     sums.check("rivven_transport_calls_total 2 raft given-up", 1.0);
 }
 
-#[test]
-fn peers_beyond_the_bound_share_one_label() {
+#[tokio::test(start_paused = true)]
+async fn peers_beyond_the_bound_share_one_label() {
     let sums = Sums::default();
     let _installed = set_default_local_recorder(&sums);
-    let calls = CallMetrics::new(CallSide::Caller);
+    let network = MemoryNetwork::new();
     let many = 3 * MAX_LABELLED_PEERS as u64;
-    for node in (0..many).chain(0..many) {
-        calls.begin(node, Class::Control, 1).answered(1);
+    let caller = join(&network, many + 1);
+    let _peers = Vec::from_iter((1..=many).map(|node| join(&network, node)));
+    for node in (1..=many).chain(1..=many) {
+        call(&caller, node, "answer").await.unwrap();
     }
     let rest = 2.0 * (many as f64 - MAX_LABELLED_PEERS as f64);
-    sums.check("rivven_transport_calls_total other control answered", rest);
-    sums.check("rivven_transport_calls_total 0 control answered", 2.0);
+    sums.check("rivven_transport_calls_total other raft answered", rest);
+    sums.check("rivven_transport_calls_total 1 raft answered", 2.0);
     let labels = sums.names();
     let labels = labels
         .iter()
