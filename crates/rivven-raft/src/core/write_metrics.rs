@@ -225,7 +225,7 @@ mod tests {
     fn the_lag_that_a_core_told_ends_with_it() {
         let value = Arc::new(AtomicU64::new(0));
         let gauge = Gauge::from_arc(value.clone());
-        let gauges = LagGauges(BTreeMap::from([(2, gauge.into())]));
+        let gauges = LagGauges(BTreeMap::from([(2, gauge)]));
         gauges.0.values().for_each(|gauge| gauge.set(7.0));
         let lag = || f64::from_bits(value.load(Ordering::Relaxed));
         assert!(lag() > 6.0);

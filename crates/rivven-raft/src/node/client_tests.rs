@@ -398,8 +398,12 @@ async fn what_a_client_adds_through_any_member_counts_towards_its_quota() {
         let for_billing = node.on_behalf_of(Rights::of(Arc::clone(&billing)));
         // The rights are part of the handle, so they reach another task.
         let moved = for_billing.clone();
-        let put = tokio::spawn(async move { moved.propose(KvCommand::put(key, "v")).await });
-        put.await.unwrap().unwrap();
+        let put = node
+            .inner()
+            .scope
+            .group()
+            .spawn(async move { moved.propose(KvCommand::put(key, "v")).await });
+        put.await.unwrap().unwrap().unwrap();
         node.propose(KvCommand::put(format!("{key} of the member"), "v"))
             .await
             .unwrap();
