@@ -244,7 +244,14 @@ async fn saved(harness: &mut Harness, file: &Path, old: &str) {
     assert!(prints(program(["snapshot", "verify"]).arg(&other)).contains("all checked"));
     // A request without the admin token is refused.
     let anonymous = AdminClient::new(harness.node(1).unwrap().spec().admin);
-    assert_eq!(anonymous.snapshot().await.unwrap_err().code(), "token-missing");
+    assert_eq!(
+        anonymous
+            .snapshot(ops::Snapshot::default())
+            .await
+            .unwrap_err()
+            .code(),
+        "token-missing"
+    );
 }
 
 /// Restores a backup as a new cluster of one node.
