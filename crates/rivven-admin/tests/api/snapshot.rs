@@ -2,7 +2,7 @@
 
 use hyper::{Method, Request, StatusCode, header};
 use rivven_admin::internal::{RefoundingsBody, SNAPSHOT_CHECKSUM_HEADER, SNAPSHOT_INDEX_HEADER};
-use rivven_cluster::offline::verify_backup;
+use rivven_cluster::offline::{Signer, verify_backup};
 
 use super::Api;
 
@@ -20,14 +20,14 @@ pub(crate) async fn backups(api: &Api) {
     );
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), &answer.body).unwrap();
-    let report = verify_backup(file.path()).unwrap();
+    let report = verify_backup(file.path(), Signer::Any).unwrap();
     assert_eq!(text(SNAPSHOT_CHECKSUM_HEADER), format!("{:08x}", report.crc32c));
     assert_eq!(text(SNAPSHOT_INDEX_HEADER), report.last.index.to_string());
     assert_eq!(report.cluster.to_string(), api.cluster.status().cluster_id);
 
     let stale = api.ask(Method::GET, "/v1/snapshot?consistency=stale", "").await;
     std::fs::write(file.path(), &stale.body).unwrap();
-    assert!(verify_backup(file.path()).unwrap().last.index >= report.last.index);
+    assert!(verify_backup(file.path(), Signer::Any).unwrap().last.index >= report.last.index);
 
     let none: RefoundingsBody = api.get("/v1/refoundings").await;
     assert_eq!(none.refoundings, []);
