@@ -40,7 +40,7 @@ async fn start(world: &World) -> Vec<Host<Cluster>> {
     for host in &hosts {
         let router = host.cluster().unwrap().router();
         let calls = Arc::clone(&calls);
-        router.register_guarded::<Busy, _, _>(move |code| {
+        router.register_guarded::<Busy, _, _>(move |_, code| {
             let is_served = calls.fetch_add(1, Ordering::Relaxed) % 3 == 2;
             async move { is_served.then_some(Ok(())).ok_or(Rejection::new(code, "busy")) }
         });
