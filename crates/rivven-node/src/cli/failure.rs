@@ -1,6 +1,11 @@
 //! Errors of commands: a stable code, a cause, a remedy and an exit code.
 
-use std::{fmt, io, path::Path, process::ExitCode};
+use std::{
+    fmt,
+    io::{self, ErrorKind},
+    path::Path,
+    process::ExitCode,
+};
 
 use rivven_admin::BindError;
 use rivven_backup::ArchiveError;
@@ -317,15 +322,19 @@ pub(crate) fn not_written(path: &Path, error: &io::Error) -> Failure {
 pub(crate) fn unusable_token(path: &Path, error: io::Error, remedy: &str) -> Failure {
     let failure = match error.downcast::<Explanation>() {
         Ok(own) => Failure::from(own),
-        Err(error)
-            if matches!(
-                error.kind(),
-                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-            ) =>
-        {
-            Failure::new(codes::DISK_FULL, error).with_remedy("make room and start it again")
-        }
-        Err(error) => Failure::new(codes::ADMIN_TOKEN_UNUSABLE, error).with_remedy(remedy),
+        Err(error) => match error.kind() {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+                Failure::new(codes::DISK_FULL, error).with_remedy("make room and start it again")
+            }
+            ErrorKind::NotFound
+            | ErrorKind::PermissionDenied
+            | ErrorKind::IsADirectory
+            | ErrorKind::NotADirectory
+            | ErrorKind::InvalidData
+            | ErrorKind::InvalidInput => Failure::new(codes::ADMIN_TOKEN_UNUSABLE, error).with_remedy(remedy),
+            // Other faults may pass, so a service manager is to start the node again.
+            _ => error.into(),
+        },
     };
     failure.after(&format!("cannot use {}: ", path.display()))
 }
@@ -378,6 +387,14 @@ mod tests {
             codes::NODE_FAILED,
         ] {
             assert_eq!(Failure::new(code, "").exit_code(), ExitCode::from(1), "{code}");
+        }
+    }
+
+    #[test]
+    fn a_fault_of_the_disk_under_a_token_is_no_wrong_usage() {
+        for (kind, exit_code) in [(ErrorKind::NotFound, 2), (ErrorKind::ReadOnlyFilesystem, 1)] {
+            let failure = unusable_token(Path::new("admin.token"), kind.into(), "check it");
+            assert_eq!(failure.exit_code(), ExitCode::from(exit_code), "{kind}");
         }
     }
 

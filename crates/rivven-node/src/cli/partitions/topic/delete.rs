@@ -63,6 +63,8 @@ fn require_confirmation(name: &str, change: &ChangeArgs) -> Result<(), Failure> 
         // If the topic does not exist, do not ask for confirmation. The delete request will report the unknown topic.
         Err(error) if error.code() == codes::UNKNOWN_TOPIC => Ok(None),
 
+        // A program that serves the admin API without the feature `streams` has no such route.
+        Err(error) if error.code() == codes::UNKNOWN_PATH => Ok(Some("may have records".to_owned())),
         Err(error) => Err(error),
     })?;
     let Some(content) = content else {
