@@ -25,6 +25,7 @@ use crate::{
 const MAX_ATTEMPTS: usize = 8;
 
 /// Error codes that cause a quick retry through another node, in addition to the codes that every call retries.
+/// They concern only the asked node, which the class of a code does not tell.
 const TEMPORARY_CODES: &[&str] = &[codes::NO_COORDINATOR.as_str(), codes::UNKNOWN_METHOD.as_str()];
 
 /// Pause between two reads that probe a node.

@@ -1,9 +1,9 @@
 //! [`LogError`].
 
-use std::ops::Range;
+use std::{fmt, io, ops::Range};
 
 use rivven_cluster::{NodeId, Outcome, Position, topics::LeaderError, transport::CallError};
-use rivven_types::explain;
+use rivven_types::{Explanation, codes, explain};
 use serde::{Deserialize, Serialize};
 
 use crate::MAX_RECORD_BYTES;
@@ -164,6 +164,14 @@ explain! {
         Self::ProducerForgotten => UNKNOWN_OUTCOME("the partition has forgotten whether it has this batch")
             remedy("look for the records in the log, and go on under a new producer id"),
     }
+}
+
+/// Error of a store, which carries its cause and its remedy as an [`Explanation`].
+pub(crate) fn unusable(kind: io::ErrorKind, cause: impl fmt::Display, remedy: &str) -> io::Error {
+    io::Error::new(
+        kind,
+        Explanation::new(codes::STORE_UNUSABLE, cause).with_remedy(remedy),
+    )
 }
 
 /// Final answer of a leader that has changed nothing.

@@ -9,7 +9,10 @@ use std::{
 
 use rivven_cluster::{TopicId, disk};
 
-use crate::{Batch, LogClient, LogStore as _, SegmentStore, protocol::Storage, segments, set_aside::Replay};
+use crate::{
+    Batch, LogClient, LogStore as _, SegmentStore, error::unusable, protocol::Storage, segments,
+    set_aside::Replay,
+};
 
 /// Number of bytes that are read at a time while a replica is checked.
 const READ_BYTES: usize = 1 << 20;
@@ -136,11 +139,8 @@ pub fn salvage(dir: &Path, replica: (TopicId, u32)) -> io::Result<(ReplicaCheck,
         return Err(io::Error::new(ErrorKind::InvalidInput, message));
     }
     if disk::exists(&former)? {
-        let message = format!(
-            "{} is left from an earlier salvage; move it away",
-            former.display()
-        );
-        return Err(io::Error::new(ErrorKind::AlreadyExists, message));
+        let cause = format!("{} is left from an earlier salvage", former.display());
+        return Err(unusable(ErrorKind::AlreadyExists, cause, "move it away"));
     }
     // The replica may have no directory yet, if all its batches are in the journal.
     disk::create_dir(&place)?;

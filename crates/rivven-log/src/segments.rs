@@ -29,6 +29,7 @@ use rivven_cluster::{
     TopicId,
     disk::{self, File, Space},
 };
+use rivven_types::{Explanation, codes};
 
 use self::{
     dir::{Dir, MODE, Name, Root},
@@ -44,7 +45,7 @@ pub(crate) use self::{
     reserve::reserved,
     scan::{extent, scan},
 };
-use crate::{Batch, LogStore, StoredLog};
+use crate::{Batch, LogStore, StoredLog, error::unusable};
 
 const DEFAULT_SEGMENT_BYTES: u64 = 64 << 20;
 
@@ -103,11 +104,17 @@ impl SegmentStore {
             })
         };
         open().map_err(|error: io::Error| {
-            let mut message = format!("cannot open the log store in {}: {error}", dir.display());
+            let inner = error
+                .get_ref()
+                .and_then(|inner| inner.downcast_ref::<Explanation>());
+            let mut explanation = inner
+                .cloned()
+                .unwrap_or_else(|| Explanation::new(codes::STORE_UNUSABLE, &error));
             if let Some(remedy) = disk::read_only_remedy(&error) {
-                message = format!("{message}; {remedy}");
+                explanation = explanation.and_remedy(remedy);
             }
-            io::Error::new(error.kind(), message)
+            let context = format!("cannot open the log store in {}: ", dir.display());
+            io::Error::new(error.kind(), explanation.after(context))
         })
     }
 
@@ -224,9 +231,10 @@ fn lock(dir: &Path) -> io::Result<File> {
     match file.try_lock(false) {
         Ok(()) => Ok(file),
         Err(TryLockError::Error(error)) => Err(error),
-        Err(TryLockError::WouldBlock) => Err(io::Error::new(
+        Err(TryLockError::WouldBlock) => Err(unusable(
             ErrorKind::ResourceBusy,
-            "it is in use; stop the other process, or give each node its own directory",
+            "it is in use",
+            "stop the other process, or give each node its own directory",
         )),
     }
 }

@@ -19,7 +19,8 @@ pub(super) const LONGEST_TIME: Duration = Duration::from_hours(24);
 // A partition must remember a producer for as long as the producer can repeat a batch.
 const _: () = assert!(2 * LONGEST_TIME.as_millis() <= PRODUCER_EXPIRY.as_millis());
 
-/// Codes after which a call is repeated, besides those of every call.
+/// Codes after which a call is repeated, besides those of every call. Their class cannot decide that: it says what a user may
+/// try later, and these end by themselves within a timeout.
 const TEMPORARY_CODES: &[&str] = &[
     codes::TOO_FEW_IN_SYNC.as_str(),
     codes::APPEND_QUOTA.as_str(),

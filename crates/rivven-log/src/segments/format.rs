@@ -12,6 +12,7 @@ use super::{
     dir::{MODE, Root, unless_full},
     state::{State, check_version},
 };
+use crate::error::unusable;
 
 /// Text that precedes the version number in the file `format`.
 const NAME: &str = "rivven-log ";
@@ -54,8 +55,12 @@ fn replace_damaged(root: &Root, path: &Path) -> io::Result<()> {
     let has_state = |replica| State::peek(&root.path_of(replica)).is_some();
     let is_of_a_node = disk::exists(&root.path().join("owner.json"))?;
     if !is_of_a_node && !root.replicas()?.into_iter().any(has_state) {
-        let message = format!("{} is damaged; remove it if this is a log store", path.display());
-        return Err(io::Error::new(ErrorKind::InvalidData, message));
+        let cause = format!("{} is damaged", path.display());
+        return Err(unusable(
+            ErrorKind::InvalidData,
+            cause,
+            "remove it if this is a log store",
+        ));
     }
     tracing::warn!(path = %path.display(), "the file is damaged, and is replaced");
     root.write_essential(|| write(path))

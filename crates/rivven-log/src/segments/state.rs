@@ -12,6 +12,7 @@ use super::{
     dir::{self, Dir, MODE, Name},
     frame::Point,
 };
+use crate::error::unusable;
 
 /// Version of the files of a replica.
 const VERSION: u32 = 1;
@@ -159,11 +160,15 @@ pub(super) fn check_version(path: &Path, version: u32, newest: u32) -> io::Resul
     if (1..=newest).contains(&version) {
         return Ok(());
     }
-    let message = format!(
-        "{} has format version {version}, and this release reads up to version {newest}; run the release that wrote it",
+    let cause = format!(
+        "{} has format version {version}, and this release reads up to version {newest}",
         path.display()
     );
-    Err(io::Error::new(ErrorKind::Unsupported, message))
+    Err(unusable(
+        ErrorKind::Unsupported,
+        cause,
+        "run the release that wrote it",
+    ))
 }
 
 /// Appends a checksum to the content of a small file. The checksum is inverted, so that a file of zeroes is never

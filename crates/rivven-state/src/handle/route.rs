@@ -28,7 +28,8 @@ use crate::{
 };
 
 /// Error codes with which a node says that it cannot serve the state at present. A handle adds these codes to the
-/// errors that the general retry policy for calls retries.
+/// errors that the general retry policy for calls retries. They concern only the asked node, which the class of a code
+/// does not tell.
 const UNAVAILABLE_CODES: &[&str] = &[
     codes::STATE_UNAVAILABLE.as_str(),
     codes::UNKNOWN_METHOD.as_str(),
