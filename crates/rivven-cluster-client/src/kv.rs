@@ -14,6 +14,7 @@ mod lock;
 mod lock_error;
 mod node;
 mod queue_keys;
+mod read_options;
 mod renewal;
 mod ttl;
 mod watch;
@@ -33,7 +34,10 @@ use rivven_kv::{KeyRange, KvCommand, KvEntry, KvLease, KvOpResult, KvResponse, K
 use rivven_raft_client::{Client, Consistency, ProposalId, ProposeOptions, Read, SessionId, WatchFrom};
 use rivven_transport::identity::Rights;
 
-use self::backend::{Backend, ReadOptions, local::Local, remote::Remote};
+use self::{
+    backend::{Backend, local::Local, remote::Remote},
+    read_options::ReadOptions,
+};
 use crate::{ReadError, WriteError};
 
 pub use rivven_raft_client::session::Submitter;

@@ -67,7 +67,7 @@ const STARTING_INTERVAL: Duration = Duration::from_millis(50);
 ///
 /// [`TopicSpec::setting`] sets those of a topic, and [`Self::configure`] those of the cluster, which topics without a value
 /// of their own use. Keys that begin with `x-` are yours. `rivven-node settings list` prints all keys with their values and
-/// defaults, and so does [`Key::up_to`](rivven_partition::Key::up_to).
+/// defaults, and [`Key::up_to`](rivven_partition::Key::up_to) lists them.
 #[derive(Clone, Debug)]
 pub struct PartitionManager {
     duties: Weak<DutySource>,

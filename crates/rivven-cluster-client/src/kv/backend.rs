@@ -11,18 +11,11 @@ use rivven_kv::{
     KeyRange, KvEntry, KvLease, LeaseId,
     internal::{Predecessor, PredecessorQuery},
 };
-use rivven_raft_client::{Consistency, ProposeOptions, Read, WatchFrom, session::Submitter};
+use rivven_raft_client::{ProposeOptions, Read, WatchFrom, session::Submitter};
 
 use self::{local::Local, remote::Remote};
-use super::{listing::KvListing, watch::Updates};
+use super::{listing::KvListing, read_options::ReadOptions, watch::Updates};
 use crate::{ReadError, WriteError};
-
-/// Consistency and time limit of a read.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ReadOptions {
-    pub(super) consistency: Consistency,
-    pub(super) timeout: Duration,
-}
 
 /// Boxed, so that the future of a read is as small on a node as in a client.
 type Reading<'a, T> = BoxFuture<'a, Result<T, ReadError>>;

@@ -13,10 +13,9 @@ use rivven_kv::{
 use rivven_raft_client::{ProposeOptions, Read};
 use rivven_transport::identity::Rights;
 
-use super::ReadOptions;
 use crate::{
     ReadError, WriteError,
-    kv::{listing::KvListing, node::KvNode},
+    kv::{listing::KvListing, node::KvNode, read_options::ReadOptions},
 };
 
 /// Backend that uses the node of this process. Holding the backend does not keep the node running.

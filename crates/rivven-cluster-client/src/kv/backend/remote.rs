@@ -13,8 +13,10 @@ use rivven_kv::{
 use rivven_raft_client::{Client, ProposeOptions, Read, StateMachine as _};
 use rivven_types::internal::encoding;
 
-use super::ReadOptions;
-use crate::{ReadError, WriteError, kv::listing::KvListing};
+use crate::{
+    ReadError, WriteError,
+    kv::{listing::KvListing, read_options::ReadOptions},
+};
 
 #[derive(Debug)]
 pub(crate) struct Remote {
