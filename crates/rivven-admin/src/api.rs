@@ -13,6 +13,7 @@ mod locks;
 mod membership;
 mod placement;
 mod quotas;
+pub(crate) mod schema;
 mod snapshot;
 mod states;
 #[cfg(feature = "streams")]

@@ -18,10 +18,10 @@ use tokio::{net::TcpListener, time::timeout};
 use crate::{
     MetricsRecorder,
     access::permission::Permission,
+    api::schema::Raw,
     error::{Answer, ApiError, Body, PROMETHEUS, TEXT, plain, without_body},
     handlers::{Api, Call, operation::operation},
     metrics,
-    schema::Raw,
     server::{self, Accepted, Connect, ConnectionPolicy},
 };
 

@@ -18,7 +18,6 @@ mod pieces;
 mod query;
 mod remote;
 mod routing;
-mod schema;
 mod server;
 mod service;
 mod startup;
@@ -36,7 +35,7 @@ pub use startup::Startup;
 pub mod internal {
     pub use crate::{
         access::proof::{CHALLENGE_HEADER, Challenge, PROOF_HEADER},
-        api::*,
+        api::{schema::Raw, *},
         error::ErrorBody,
         handlers::{
             keys::{ReadOptions, WriteOptions},
@@ -55,7 +54,6 @@ pub mod internal {
             reference::{audit_actions, routes_markdown},
             routes::ops,
         },
-        schema::Raw,
         server::{MAX_CONNECTIONS, MAX_HEADER_BYTES, MAX_WATCHES, STOP_GRACE},
         service::MAX_BODY_BYTES,
     };

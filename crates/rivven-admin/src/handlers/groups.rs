@@ -15,7 +15,6 @@ use rivven_log::{LogClient, LogError, PartitionLog};
 use rivven_types::{ErrorClass, codes, internal::ShellCommand};
 use tokio::time::{Instant, timeout_at};
 
-use self::bulk::unknown_group;
 use super::{
     Api, Call,
     operation::operation,
@@ -141,6 +140,15 @@ async fn describe(Group { name }: Group, call: Call) -> Result<GroupBody, ApiErr
     let mut body = progress(&call, group).await?;
     add_lag(&call, &mut body).await;
     Ok(body)
+}
+
+fn unknown_group(name: &str) -> ApiError {
+    let message = format!("there is no group {name}");
+    ApiError::new(
+        codes::UNKNOWN_GROUP,
+        message,
+        "`rivven-node group list` shows which there are",
+    )
 }
 
 async fn require_existing(group: &rivven_group::Group) -> Result<(), ApiError> {

@@ -15,12 +15,11 @@ use rivven_types::{ErrorClass, codes};
 
 use super::{Call, Rules, key_json, listing, operation::operation};
 use crate::{
-    api::{APPLIED_INDEX_HEADER, ChangedBody, ListingBody, REVISION_HEADER, SessionBody},
+    api::{APPLIED_INDEX_HEADER, ChangedBody, ListingBody, REVISION_HEADER, SessionBody, schema::Raw},
     conditions::{Revisions, not_met, tag},
     error::{Answer, ApiError, BYTES, json, plain},
     pieces::Writer,
     query::{bad_parameter, field::parameters, time_limit},
-    schema::Raw,
 };
 
 /// Default number of keys in a listing.

@@ -13,10 +13,10 @@ use super::{Call, listing::listing, operation::operation, paging::Paging, partit
 use crate::{
     api::{
         ChangedBody, ConfigureBody, NodeBody, NodesBody, RingBody, RingShareBody, SettingBody, SettingsBody,
+        schema::Raw,
     },
     error::{Answer, ApiError, SVG, plain},
     query::field::Json,
-    schema::Raw,
 };
 
 /// Setting that is listed only while leaders of partitions have leases.

@@ -13,12 +13,12 @@ use serde::Serialize;
 use super::{Call, Rules};
 use crate::{
     access::permission::Permission,
+    api::schema::Describe,
     error::{Answer, ApiError, ok},
     query::{
         IN_PATH, IN_QUERY, Query,
         field::{Description, Field, Written},
     },
-    schema::Describe,
 };
 
 /// Declares an operation. Add it to the list in `routing/routes.rs`, and the rest follows: routing, permissions,
@@ -84,13 +84,13 @@ macro_rules! operation {
                 etag: $crate::handlers::operation::operation!(@option $($crate::handlers::operation::EntityTag::$etag)?),
                 takes_body: <$name as $crate::query::field::Field>::HAS_BODY,
                 explain: <$name as $crate::query::field::Field>::explain,
-                is_json: <$answer as $crate::schema::Described>::IS_JSON,
+                is_json: <$answer as $crate::api::schema::Described>::IS_JSON,
                 answers: &[
-                    <$answer as $crate::schema::Described>::describe
-                    $(, <$other as $crate::schema::Described>::describe)*
+                    <$answer as $crate::api::schema::Described>::describe
+                    $(, <$other as $crate::api::schema::Described>::describe)*
                 ],
                 media: $crate::handlers::operation::operation!(@option $($crate::error::$media)?),
-                events: &[$($($(<$event as $crate::schema::Described>::describe),*)?)?],
+                events: &[$($($(<$event as $crate::api::schema::Described>::describe),*)?)?],
                 prepare: |query, _rules| {
                     let request = <$name as $crate::query::field::Field>::from_query("", query)?;
                     $($crate::handlers::operation::adapt(&request, _rules, $rules)?;)?

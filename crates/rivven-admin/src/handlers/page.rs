@@ -10,8 +10,8 @@ use hyper::{
 
 use super::{Call, operation::operation};
 use crate::{
+    api::schema::Raw,
     error::{Answer, Body, plain},
-    schema::Raw,
 };
 
 const PAGE: &str = include_str!("page/page.html");

@@ -26,10 +26,9 @@ use tokio::{
 
 use super::{Call, operation::operation};
 use crate::{
-    api::{RefoundingBody, RefoundingsBody, SNAPSHOT_CHECKSUM_HEADER, SNAPSHOT_INDEX_HEADER},
+    api::{RefoundingBody, RefoundingsBody, SNAPSHOT_CHECKSUM_HEADER, SNAPSHOT_INDEX_HEADER, schema::Raw},
     error::{Answer, ApiError},
     query::field::choices,
-    schema::Raw,
 };
 
 /// Maximum number of concurrent backups. Each keeps a snapshot file on disk until it is sent.

@@ -21,11 +21,10 @@ use tokio::time::sleep;
 
 use super::{Call, cluster::status_body, key_json, key_updates::KeyUpdates, operation::operation};
 use crate::{
-    api::{ChangesBody, ListingBody, StatusBody},
+    api::{ChangesBody, ListingBody, StatusBody, schema::Raw},
     error::{Answer, ApiError, Body, EVENT_STREAM, ErrorBody, JSON, ok},
     pieces::{Pieces, Step, Writer},
     query::bad_parameter,
-    schema::Raw,
     server::MAX_WATCHES,
 };
 

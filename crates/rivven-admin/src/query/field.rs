@@ -19,8 +19,8 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{Query, bad_parameter};
 use crate::{
+    api::schema::{Describe, Described as _, Raw},
     error::ApiError,
-    schema::{Describe, Described as _, Raw},
 };
 
 /// Value that has a text in a path or a query.

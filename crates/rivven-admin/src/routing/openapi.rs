@@ -11,13 +11,13 @@ use serde_json::{Map, Value, json};
 use super::routes::{routes, tags};
 use crate::{
     access::{founding, permission::Permission},
+    api::schema::{Describe, Described as _, Raw, Schemas, choice, unsigned},
     error::{Answer, BYTES, EVENT_STREAM, ErrorBody, JSON, TEXT, plain},
     handlers::{
         Call,
         operation::{Route, operation},
     },
     query::field::{Description, Kind},
-    schema::{Describe, Described as _, Raw, Schemas, choice, unsigned},
 };
 
 operation! {

@@ -5,7 +5,7 @@ use rivven_cluster::TopicId;
 use rivven_group::{GroupError, GroupInfo, Groups};
 use rivven_types::codes;
 
-use super::{groups_of, keys_of};
+use super::{groups_of, keys_of, unknown_group};
 use crate::{
     api::DeletedGroupsBody,
     error::ApiError,
@@ -109,15 +109,6 @@ fn covers_groups(request: &DeleteGroups, rules: &mut Rules) {
         Some(name) => keys_of(name),
         None => format!("rivven/groups/{}", request.prefix.as_deref().unwrap_or_default()),
     };
-}
-
-pub(super) fn unknown_group(name: &str) -> ApiError {
-    let message = format!("there is no group {name}");
-    ApiError::new(
-        codes::UNKNOWN_GROUP,
-        message,
-        "`rivven-node group list` shows which there are",
-    )
 }
 
 fn find_topic(api: &Api, name: String) -> Result<Topic, ApiError> {
