@@ -1,3 +1,5 @@
+//! The table of codes, and the explanations that `explain!` makes.
+
 use alloc::{collections::BTreeSet, string::ToString as _};
 
 use crate::{ErrorClass, Explain as _, Explanation, codes, explain, internal::without_links};
