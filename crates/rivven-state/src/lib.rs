@@ -19,7 +19,6 @@ pub mod findings;
 mod group;
 mod handle;
 mod host;
-mod image;
 mod local;
 mod machine;
 mod pin;

@@ -6,6 +6,7 @@ mod disk;
 mod effects;
 mod failure;
 mod hash;
+pub(crate) mod image;
 mod interface;
 mod json;
 mod memory;

@@ -10,9 +10,11 @@ use rivven_cluster::{disk, transport::random_bytes};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    image::{ImageReader, ImageWriter, Mark},
     local::remove_tree,
-    machine::{Answer, EncodedCommand, Failure, Hashing, Machine, Opener, Program, Reply, Timer},
+    machine::{
+        Answer, EncodedCommand, Failure, Hashing, Machine, Opener, Program, Reply, Timer,
+        image::{ImageReader, ImageWriter, Mark},
+    },
     queue::{Command, Kind},
     state::{BoxError, Context},
 };

@@ -15,7 +15,7 @@ use super::{
     program::Program,
 };
 use crate::{
-    image::{ImageReader, Mark},
+    machine::image::{ImageReader, Mark},
     pin::Shapes,
     queue::Command,
     state::{BoxError, DiskState, HAS_DEFAULT_CONTENT, Origin},
@@ -234,7 +234,7 @@ impl Write for ByteCount {
 mod tests {
     use super::*;
     use crate::{
-        image::{ImageWriter, Trailer},
+        machine::image::{ImageWriter, Trailer},
         state::Messages,
     };
 

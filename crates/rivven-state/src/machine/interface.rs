@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::{failure::Failure, hash, program::Program, round_trip::EncodedCommand};
 use crate::{
-    image::{ImageReader, Mark},
+    machine::image::{ImageReader, Mark},
     queue::Command,
     state::{BoxError, Messages, encode, unix_ms_of},
 };

@@ -20,7 +20,7 @@ use super::{
     round_trip,
 };
 use crate::{
-    image::{ImageReader, ImageWriter, Mark},
+    machine::image::{ImageReader, ImageWriter, Mark},
     pin::Shapes,
     queue::Command,
     state::{Encoded, Origin, State, decode, encode},

@@ -19,9 +19,8 @@ use super::{
     types,
 };
 use crate::{
-    image::Mark,
     local::{Phase, Progress},
-    machine::Failure,
+    machine::{Failure, image::Mark},
     queue::{Command, Kind, Mode, Next},
     wire::DataOrigin,
 };

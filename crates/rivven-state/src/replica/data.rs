@@ -18,9 +18,11 @@ use tokio::{
 use super::{answers::Answers, files, readers::Readers, size::Size};
 use crate::{
     group::Group,
-    image::{ImageWriter, TRAILER_PENDING, Trailer},
     local::Local,
-    machine::{Checksums, Content, EffectKind, Failure, Hashing, Open, Opener, Program, Reply},
+    machine::{
+        Checksums, Content, EffectKind, Failure, Hashing, Open, Opener, Program, Reply,
+        image::{ImageWriter, TRAILER_PENDING, Trailer},
+    },
     wire::{DataOrigin, Digest, ImageRequest, LastHash},
 };
 

@@ -39,9 +39,11 @@ use super::{
     types,
 };
 use crate::{
-    image::{ImageReader, Mark},
     local::{MAX_DELAY, Phase, Reports},
-    machine::{Failure, Open},
+    machine::{
+        Failure, Open,
+        image::{ImageReader, Mark},
+    },
     queue::Mode,
     wire::Report,
 };

@@ -8,7 +8,11 @@ use rivven_cluster::{
 };
 
 use super::files;
-use crate::{group::FOUNDING_FILE, image::ImageReader, local::STATES_DIR, machine::IMAGE_FILE};
+use crate::{
+    group::FOUNDING_FILE,
+    local::STATES_DIR,
+    machine::{IMAGE_FILE, image::ImageReader},
+};
 
 /// Result of [`check_files`] for one state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

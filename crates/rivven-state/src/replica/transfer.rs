@@ -26,8 +26,10 @@ use super::{
     types,
 };
 use crate::{
-    image::{ImageReader, Mark},
-    machine::{Failure, Open},
+    machine::{
+        Failure, Open,
+        image::{ImageReader, Mark},
+    },
     wire::{DataOrigin, Describe, Image, ImageRequest, Request, SendImage},
 };
 

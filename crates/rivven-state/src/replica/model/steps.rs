@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{
     group::members::{self, Plan},
-    image::Mark,
     local::upgrade,
+    machine::image::Mark,
     queue::Command,
     replica::{
         source::{ImageReceiver, ReceivedImage, gives_up_alignment, origin_of_image},
