@@ -11,7 +11,8 @@ const WIDTH: usize = 100;
 pub(crate) fn all() -> String {
     let mut program = rivven_node::cli::command().term_width(WIDTH);
     program.build();
-    let commands = below(&program);
+    let mut commands = below(&program);
+    commands.sort_by(|left, right| full_name(left).cmp(full_name(right)));
     let rows = commands.iter().map(|command| {
         let name = full_name(command);
         let about = command.get_about().map(ToString::to_string).unwrap_or_default();
@@ -26,7 +27,7 @@ pub(crate) fn all() -> String {
     text
 }
 
-/// Commands below `parent` that do something themselves, in the order of the help.
+/// Commands below `parent` that do something themselves.
 fn below(parent: &Command) -> Vec<&Command> {
     let mut commands = Vec::new();
     for command in parent.get_subcommands() {
