@@ -59,8 +59,12 @@ mod tests {
         plain.tls.issuer.ca_key = Some("ca.key".into());
         plain.backup.dir = Some("backups".into());
         plain.audit.target = Some(crate::AuditTarget::File);
-        let checked =
-            |config: &ClusterConfig| format!("{:?}", crate::validate::CheckedConfig::of(config).unwrap());
+        let checked = |config: &ClusterConfig| {
+            let mut checked = crate::validate::CheckedConfig::of(config).unwrap();
+            // This text repeats what was written, and has no effect.
+            checked.shareable_yaml.clear();
+            format!("{checked:?}")
+        };
         for row in settings_reference() {
             if row.default.parse::<u64>().is_ok() {
                 let mut explicit = plain.clone();

@@ -5,20 +5,24 @@
 //! constants of [`FindingKind`].
 
 pub(super) mod action;
+mod command;
 mod entries;
 mod health_state;
-mod kind;
+mod impairs;
 pub(super) mod problem;
 pub(super) mod problems;
+mod relations;
 
 use rivven_types::codes;
 pub use rivven_types::internal::shell_quoted;
 
 pub use self::{
-    entries::ProblemKind,
+    command::FindingCommand,
+    entries::{FindingKind, ProblemKind},
     health_state::HealthState,
-    kind::{FindingCommand, FindingKind, Impairs, Relations},
+    impairs::Impairs,
     problems::Problems,
+    relations::Relations,
 };
 use crate::{Action, ActionKind, Problem};
 

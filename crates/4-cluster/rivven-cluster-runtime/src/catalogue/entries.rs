@@ -1,14 +1,86 @@
-//! Entries of the catalogue. The doc comment of an entry is its cause.
+//! [`FindingKind`], and the entries of the catalogue. The doc comment of an entry is its cause.
 
 use super::{
-    action::ActionKind,
+    action::{Action, ActionKind},
+    command::FindingCommand::{self, Anywhere, OnAuthority, OnNode},
     health_state::HealthState,
-    kind::{
-        FindingCommand::{Anywhere, OnAuthority, OnNode},
-        FindingKind,
-        Impairs::{Both, Leading, Nothing, Voting},
-    },
+    impairs::Impairs::{self, Both, Leading, Nothing, Voting},
 };
+
+/// Kind of a finding. [`ProblemKind`] names those of the cluster, and a service declares its own as constants.
+///
+/// ```
+/// use rivven_cluster::{HealthState, services::{FindingKind, ServiceFinding}};
+///
+/// const STUCK: FindingKind = FindingKind {
+///     code: "outbox-stuck",
+///     title: "its outbox is stuck",
+///     cause: "The mail server has accepted nothing for a minute.",
+///     remedy: "start the mail server",
+///     ..FindingKind::DEFAULT
+/// };
+/// assert_eq!(ServiceFinding::of(STUCK, "7 mails wait").state, HealthState::Degraded);
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FindingKind {
+    /// Stable code in kebab case.
+    pub code: &'static str,
+    /// State that the finding causes by itself; [`HealthState::Healthy`] if it is only a note.
+    pub state: HealthState,
+    /// The finding in a few words.
+    pub title: &'static str,
+    /// Cause in general terms.
+    pub cause: &'static str,
+    /// Remedy in general terms.
+    pub remedy: &'static str,
+    /// Command that resolves the finding, or shows more of it.
+    pub command: FindingCommand,
+    /// Steps of the remedy, in their order.
+    pub actions: &'static [ActionKind],
+    /// Further steps, which may give up data.
+    pub last_resorts: &'static [ActionKind],
+    /// Work that the node cannot be relied on for meanwhile.
+    pub impairs: Impairs,
+    /// Problems of the same node that this finding causes.
+    pub explains: &'static [ProblemKind],
+    /// Problems of the same node that cause this finding.
+    pub follows_from: &'static [ProblemKind],
+    /// Whether all nodes that report the finding describe the same fault, so that it is shown once.
+    pub is_mutual: bool,
+}
+
+impl FindingKind {
+    /// Values for the fields that a kind leaves out. It degrades the cluster, and is unrelated to other findings.
+    pub const DEFAULT: Self = Self {
+        code: "",
+        state: HealthState::Degraded,
+        title: "",
+        cause: "",
+        remedy: "",
+        command: Anywhere("rivven-node status"),
+        actions: &[],
+        last_resorts: &[],
+        impairs: Nothing,
+        explains: &[],
+        follows_from: &[],
+        is_mutual: false,
+    };
+
+    /// The actions and then the last resorts. Their node and their paths are left open.
+    #[must_use]
+    pub fn steps(&self) -> Vec<Action> {
+        let first = self.actions.iter().map(|kind| Action::new(*kind));
+        let last_resorts = self.last_resorts.iter();
+        let last_resorts = last_resorts.map(|kind| Action::new(*kind).as_last_resort());
+        first.chain(last_resorts).collect()
+    }
+}
+
+impl From<ProblemKind> for FindingKind {
+    fn from(kind: ProblemKind) -> Self {
+        kind.entry()
+    }
+}
 
 macro_rules! catalogue {
     ($(

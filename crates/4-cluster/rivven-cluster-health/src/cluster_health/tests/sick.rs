@@ -222,9 +222,17 @@ fn commands_name_the_paths_of_the_node() {
 
 #[test]
 fn a_problem_of_a_later_release_is_shown_with_its_own_words() {
+    let sent = rivven_types::Explanation::from_message("fan-broken", "its fan has stopped");
+    let problem = sent.with_remedy("replace it").into();
     check(
-        |survey| survey.report_problem(3, "fan-broken", "its fan has stopped; replace it"),
+        |survey| survey.change(3, |report| report.problems.push(problem)),
         "DEGRADED · node 3: its fan has stopped · on node 3 (10.0.0.3:9093): rivven-node status --node",
+        &["fan-broken"],
+    );
+    // Without a field for the remedy, the whole text is the cause.
+    check(
+        |survey| survey.report_problem(3, "fan-broken", "its fan is slow; it rattles"),
+        "DEGRADED · node 3: its fan is slow; it rattles · on node 3 (10.0.0.3:9093): rivven-node status --node",
         &["fan-broken"],
     );
 }
