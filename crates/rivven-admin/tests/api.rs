@@ -384,7 +384,7 @@ async fn views(api: &Api) {
     let text = std::str::from_utf8(&text).unwrap();
     for line in [
         "rivven_raft_is_leader 1",
-        "# TYPE raft_log_commit_seconds histogram",
+        "# TYPE rivven_raft_log_commit_seconds histogram",
     ] {
         assert!(text.lines().any(|found| found == line), "no {line:?} in\n{text}");
     }
