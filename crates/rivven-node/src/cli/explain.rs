@@ -60,7 +60,7 @@ struct FindingBody {
     state: HealthState,
     meaning: String,
     remedy: String,
-    command: &'static str,
+    command: String,
 }
 
 pub(crate) fn run(args: &ExplainArgs, out: &mut Output) -> Result<(), Failure> {
@@ -186,7 +186,7 @@ impl FindingBody {
             state: kind.state,
             meaning: plain(kind.cause),
             remedy: plain(kind.remedy),
-            command,
+            command: with_placeholders(command),
         }
     }
 }
@@ -240,6 +240,16 @@ fn section(title: &str, code: &str, fields: &[(&str, String)]) -> String {
         .iter()
         .map(|(name, value)| format!("  {name:<11}  {value}"));
     format!("{title} {code}\n{}", joined(lines, "\n"))
+}
+
+/// Writes the values that `status` fills into a command as the help does: `{data_dir}` becomes `DATA_DIR`.
+fn with_placeholders(command: &str) -> String {
+    let parts = command.split(['{', '}']).enumerate();
+    let parts = parts.map(|(index, part)| match index % 2 {
+        0 => part.to_owned(),
+        _ => part.to_uppercase(),
+    });
+    parts.collect()
 }
 
 /// Markdown as plain text in one line.

@@ -17,6 +17,7 @@ use rivven_cluster::{
     lifecycle::ClientError as ConnectError,
     locks::LockError,
     offline::OfflineError,
+    raft,
 };
 use rivven_consumer::ConsumeError;
 use rivven_log::LogError;
@@ -45,7 +46,9 @@ pub(crate) struct Failure {
     explanation: Explanation,
     /// Whether the line breaks of the cause are its layout. Otherwise they come from a user's text, and are escaped.
     has_lines: bool,
-    actions: Vec<Action>,
+    /// Cause and remedy around an excerpt of a file, which people see in place of the two fields.
+    diagnostic: Option<Box<str>>,
+    actions: Box<[Action]>,
     /// Exit code of a failure that is reported already: a negative result, or the failure of a command that this one
     /// has run.
     reported: Option<u8>,
@@ -146,6 +149,9 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(diagnostic) = &self.diagnostic {
+            return write!(f, "error[{}]: {}", self.code(), printable_lines(diagnostic));
+        }
         let escape = if self.has_lines {
             printable_lines
         } else {
@@ -169,7 +175,8 @@ impl From<Explanation> for Failure {
         Self {
             explanation,
             has_lines: false,
-            actions: Vec::new(),
+            diagnostic: None,
+            actions: Box::default(),
             reported: None,
         }
     }
@@ -195,7 +202,6 @@ from_explained!(
     LockError,
     LogError,
     ParseTokenError,
-    ReadError,
     WriteError,
 );
 
@@ -218,9 +224,26 @@ impl From<&clap::Error> for Failure {
     }
 }
 
+impl From<ReadError> for Failure {
+    fn from(error: ReadError) -> Self {
+        match &error {
+            // The code of the refusal, such as `key-not-granted`, says more than `query-refused`.
+            ReadError::Raft(raft::ReadError::Refused(refusal)) => {
+                Self::of(refusal).after("the query was refused: ")
+            }
+            _ => Self::of(&error),
+        }
+    }
+}
+
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
-        Self::of(&error).with_lines()
+        // The first line of the text ends with the code, which is printed in front instead.
+        let diagnostic = error.to_string().replacen(&format!(" ({})", error.code()), "", 1);
+        Self {
+            diagnostic: Some(diagnostic.into()),
+            ..Self::of(&error)
+        }
     }
 }
 
@@ -229,7 +252,7 @@ impl From<StartError> for Failure {
         match error {
             StartError::Config(error) => error.into(),
             error => Self {
-                actions: error.actions(),
+                actions: error.actions().into(),
                 ..Self::of(&error)
             },
         }
@@ -403,6 +426,9 @@ mod tests {
         let error = ClusterConfig::from_yaml_str("cluster: { node_idd: 1 }", "n.yaml").unwrap_err();
         let text = Failure::from(error).to_string();
         assert_eq!(text.matches("config-unknown-key").count(), 1, "{text}");
-        assert!(text.contains("n.yaml:1:12") && text.contains("node_id"), "{text}");
+        assert!(
+            text.contains("--> n.yaml:1:12") && text.contains("^^^^^^^^"),
+            "{text}"
+        );
     }
 }

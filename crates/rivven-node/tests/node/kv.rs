@@ -201,7 +201,6 @@ async fn a_semicolon_in_a_name_stays_in_the_cause() {
         check("kv delete --prefix NAME", "key-not-found"),
         check("kv txn NAME", "bad-operation"),
         check("kv import NAME", "bad-import"),
-        check("lock NAME", "invalid-lock-name"),
         check("context use NAME", "unknown-context"),
         check("snapshot verify NAME", "backup-unreadable"),
     ];

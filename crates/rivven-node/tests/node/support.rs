@@ -75,10 +75,11 @@ pub(crate) fn snapshot(name: &str, text: &str) {
 }
 
 /// Texts that differ from run to run, and their replacements. `#` stands for a digit, and `%` for a hexadecimal one.
-const MASKS: [(&str, &str); 5] = [
+const MASKS: [(&str, &str); 6] = [
     ("%%%%%%%%-%%%%-%%%%-%%%%-%%%%%%%%%%%%", "<id>"),
     ("####-##-##T##:##:##Z", "<time>"),
     ("127.0.0.1:#####", "127.0.0.1:<port>"),
+    ("os error ###", "os error <number>"),
     ("os error ##", "os error <number>"),
     ("os error #", "os error <number>"),
 ];

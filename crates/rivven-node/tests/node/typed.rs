@@ -83,6 +83,10 @@ fn results_and_errors_have_fields(laptop: &Laptop) {
     assert_eq!(set, expected);
     let error = &object(&mut laptop.command("settings set moves-in-flight -1"))["error"];
     assert_eq!(error["code"], "invalid-setting");
+    assert!(
+        error["remedy"].as_str().unwrap().contains("settings list"),
+        "{error}"
+    );
     snapshot("invalid-setting-as-json", &format!("{error:#}\n"));
 }
 
