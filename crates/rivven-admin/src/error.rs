@@ -1,6 +1,6 @@
 //! Error answers of the API.
 
-use std::{convert::Infallible, fmt::Display};
+use std::{any::Any, convert::Infallible, fmt::Display};
 
 use http_body_util::{BodyExt as _, Empty, Full, combinators::UnsyncBoxBody};
 use hyper::{
@@ -8,6 +8,7 @@ use hyper::{
     body::{Body as _, Bytes},
     header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER},
 };
+use rivven_cluster::{ReadError, locks::LockError, raft};
 use rivven_types::{Code, ErrorClass, Explain, Explanation, codes};
 use serde::{Deserialize, Serialize};
 
@@ -74,9 +75,13 @@ pub(crate) struct ApiError {
     headers: Vec<(HeaderName, HeaderValue)>,
 }
 
-impl<E: Explain> From<E> for ApiError {
+impl<E: Explain + 'static> From<E> for ApiError {
     fn from(error: E) -> Self {
-        let mut explanation = error.explain();
+        let mut explanation = match failed_read(&error) {
+            // The code of the refusal, such as `request-quota`, decides the status, and not `query-refused`.
+            Some(ReadError::Raft(raft::ReadError::Refused(refusal))) => refusal.explain(),
+            _ => error.explain(),
+        };
         // Clients of the API do not see the calls between nodes.
         if explanation.code == codes::MAYBE_EXECUTED {
             explanation.code = codes::UNKNOWN_OUTCOME.into();
@@ -85,6 +90,18 @@ impl<E: Explain> From<E> for ApiError {
             explanation,
             headers: Vec::new(),
         }
+    }
+}
+
+/// Error of a read of keys that `error` is or contains.
+fn failed_read(error: &dyn Any) -> Option<&ReadError> {
+    #[cfg(feature = "streams")]
+    if let Some(rivven_group::GroupError::Read(read)) = error.downcast_ref::<rivven_group::GroupError>() {
+        return Some(read);
+    }
+    match error.downcast_ref::<LockError>() {
+        Some(LockError::Read(read)) => Some(read),
+        _ => error.downcast_ref(),
     }
 }
 
@@ -207,4 +224,26 @@ pub(crate) fn without_body(response: Response<Body>) -> Response<Body> {
         head.headers.entry(CONTENT_LENGTH).or_insert(length.into());
     }
     Response::from_parts(head, Empty::new().boxed_unsync())
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_cluster::keys::Refusal;
+
+    use super::*;
+
+    #[test]
+    fn a_refused_read_has_the_code_and_the_status_of_its_refusal() {
+        for (code, status) in [(codes::REQUEST_QUOTA, 429), (codes::LEASE_NOT_OWNED, 403)] {
+            let read = ReadError::Raft(raft::ReadError::Refused(Refusal::new(code, "cause")));
+            let mut errors = vec![ApiError::from(read.clone())];
+            #[cfg(feature = "streams")]
+            errors.push(rivven_group::GroupError::Read(read.clone()).into());
+            errors.push(LockError::Read(read).into());
+            for error in errors {
+                assert_eq!(error.explanation.code, code.as_str());
+                assert_eq!(error.status().as_u16(), status);
+            }
+        }
+    }
 }
