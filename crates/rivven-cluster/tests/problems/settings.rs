@@ -6,7 +6,7 @@ use cluster_rig::Rig;
 use rivven_cluster::{
     HealthState, identity,
     monitoring::ProblemKind,
-    transport::{Caller, methods},
+    transport::{CallCtx, Caller, methods},
 };
 use tokio::time::sleep;
 
@@ -15,7 +15,7 @@ use crate::operator::{NAMED_WITHIN, Operator as _, healthy_cluster};
 methods! {
     Clock = 0x0206, "cluster.clock", Control, 16 => 16, () => u64;
     PaddedClock = 0x0226, "cluster.padded-clock", Control, 2 << 10 => 16, Vec<u8> => u64;
-    AskReport = 0x0209, "cluster.health", Control, 0 => 0, () => ();
+    AskReport = 0x0209, "cluster.health", Control, 4 << 10 => 256 << 10, String => String;
 }
 
 /// Provokes and resolves `ring-differs`.
@@ -117,9 +117,15 @@ async fn a_nearly_full_state_is_named_until_keys_are_deleted() {
 
 /// Provokes and resolves `mixed-releases`.
 #[tokio::test(start_paused = true)]
-async fn a_leader_of_a_release_without_reports_is_no_fault() {
+async fn a_leader_of_another_release_is_no_fault() {
     let mut rig = healthy_cluster(3).await;
-    rig.node(1).router().unregister::<AskReport>();
+    let request = "{}".to_owned();
+    let ctx = CallCtx::timeout(NAMED_WITHIN);
+    let report = rig.node(2).call::<AskReport>(1, &request, ctx).await.unwrap();
+    let mut report: serde_json::Value = serde_json::from_str(&report).unwrap();
+    report["version"] = "0.1.5".into();
+    let router = rig.node(1).router();
+    router.serve(AskReport, &report.to_string(), async |report, _| Ok(report));
     rig.finds(2, ProblemKind::MixedReleases).await;
     let health = rig.node(2).health().await;
     assert_eq!((health.state, health.leader), (HealthState::Healthy, Some(1)));
