@@ -31,7 +31,8 @@ impl Shop {
             .await
             .unwrap();
         let client = rig.client().await;
-        let orders = LogClient::from(&client).partition("orders", 0).await.unwrap();
+        // A client needs a grant to delete records, and a node does not.
+        let orders = LogClient::from(rig.node(1)).partition("orders", 0).await.unwrap();
         Self {
             _rig: rig,
             client,
