@@ -87,7 +87,7 @@ impl Target for Hello {
     fn corpus(&self) -> Vec<Vec<u8>> {
         let hello = |purpose: u8, family: u8| {
             [
-                &b"RVVN\0\x01\0\x01"[..],
+                &b"RVVN\0\x02\0\x03"[..],
                 &[purpose],
                 &[1; 16],
                 &7_u64.to_be_bytes(),
