@@ -47,7 +47,7 @@ codes! {
     TOO_MANY_MEMBERS = "too-many-members", Conflict {
         "the group has 128 members" => "remove one first",
     }
-    MEMBER_TEXT_TOO_LONG = "member-text-too-long", Conflict {
+    MEMBER_TEXT_TOO_LONG = "member-text-too-long", Invalid {
         "a zone or a reason exceeds 256 bytes" => "shorten it",
         "a reason is empty" => "give a reason",
     }
