@@ -55,6 +55,8 @@ async fn a_proposal_that_no_quorum_takes_has_an_unknown_outcome_at_its_deadline(
     let fabric = Fabric::new();
     let nodes = group(&fabric, 3).await;
     let leader = agreed_leader(&nodes).await;
+    // A new leader writes no proposal before the base level is committed.
+    put(node(&nodes, leader), "first", "1").await;
     isolate(&fabric, leader, &[1, 2, 3]);
     let options = ProposeOptions::within(Duration::from_millis(100));
     let error = node(&nodes, leader)

@@ -85,7 +85,9 @@ async fn one_of_three_goes_on_new_nodes_join_it_and_old_ones_are_refused() {
     let status = recovered.status();
     assert!(status.term > before.term + (1 << 14), "{status:?}");
     let now = read(&recovered, KvStore::revision).await;
-    assert_eq!(now, revision + REFOUNDING_GAP + 1);
+    // Revisions continue from the time of the recovery, in microseconds.
+    assert_eq!(now, 1_700_000_000_000_001);
+    assert!(now > revision + REFOUNDING_GAP);
     assert_eq!(recovered.refoundings().await, [done]);
 
     an_old_voter_is_ignored(&fabric, root.path(), &recovered).await;

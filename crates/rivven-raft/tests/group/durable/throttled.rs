@@ -7,8 +7,11 @@ use super::*;
 
 const VALUE_BYTES: usize = 4 << 10;
 
-/// Number of values in the transferred snapshot.
+/// Number of log entries that the transferred snapshot covers.
 const VALUES: usize = 200;
+
+/// Entries among them that put no value, such as the membership and the feature level.
+const OTHER_ENTRIES: usize = 5;
 
 /// Burst allowance of the rate limit, as a duration.
 const CREDIT: Duration = Duration::from_millis(100);
@@ -50,7 +53,7 @@ fn least_for(values: usize) -> Duration {
 }
 
 fn least() -> Duration {
-    least_for(VALUES)
+    least_for(VALUES - OTHER_ENTRIES)
 }
 
 #[tokio::test(start_paused = true)]
