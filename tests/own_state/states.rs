@@ -1,7 +1,6 @@
 //! A sum as a state: in memory, in several releases, and on disk.
 
 use std::{
-    assert_matches,
     collections::HashMap,
     hash::{BuildHasher as _, RandomState},
     io::{Read, Write},
@@ -71,7 +70,8 @@ impl<const RELEASE: u8> State for Sum<RELEASE> {
     }
 
     fn query(&self, query: Query) -> u64 {
-        assert_matches!(query, Query::Total, "bad query");
+        // A test compares the whole text of this panic, which `assert_matches!` would lengthen.
+        assert!(matches!(query, Query::Total), "bad query");
         self.total
     }
 
