@@ -101,7 +101,8 @@ codes! {
         "the setting does not exist at this level" => "check the name; names of your own start with `x-`",
     }
     INVALID_SETTING = "invalid-setting", Invalid {
-        "the value is not valid for the setting" => "the message lists the valid values",
+        "the value is not valid for the setting; the message lists the valid values"
+            => "choose one of these values; `rivven-node settings list` and GET /v1/settings explain them",
     }
     SETTING_TOO_LONG = "setting-too-long", Invalid {
         "a key or value of your own is too long, or there are too many" => "shorten or remove some",
