@@ -39,6 +39,8 @@ fn a_start_on_old_disks_with_a_longer_log_deletes_no_backup_of_the_lost_writes()
         let old = host.copy(Volume::DataDir);
         let mut lost = Vec::new();
         for writes in [1, 50] {
+            // The rollback loses acknowledged writes on purpose.
+            world.end_history();
             host.replace(Volume::DataDir, &old).await;
             is_scheduled.store(false, Relaxed);
             host.boot().await;
