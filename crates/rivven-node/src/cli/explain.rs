@@ -71,7 +71,7 @@ pub(crate) fn run(args: &ExplainArgs, out: &mut Output) -> Result<(), Failure> {
     };
     let wanted = normalized(typed);
     let Some((&name, row)) = rows.get_key_value(wanted.as_str()) else {
-        return Err(unknown(&wanted, rows.into_keys()));
+        return Err(unknown(typed, &wanted, rows.into_keys()));
     };
     let body = row.body(name);
     if args.json {
@@ -125,10 +125,10 @@ fn normalized(typed: &str) -> String {
     code.to_lowercase().replace(['_', ' '], "-")
 }
 
-fn unknown<'a>(wanted: &str, known: impl Iterator<Item = &'a str>) -> Failure {
+fn unknown<'a>(typed: &str, wanted: &str, known: impl Iterator<Item = &'a str>) -> Failure {
     let failure = Failure::new(
         codes::UNKNOWN_CODE,
-        format!("no error or finding has the code `{wanted}`"),
+        format!("no error or finding has the code `{typed}`"),
     );
     match similar(wanted, known).as_slice() {
         [] => failure,
