@@ -80,14 +80,18 @@ impl Code {
         self.0.cases
     }
 
-    /// Remedy for an error that has none of its own, as plain text.
+    /// Remedy for an error that has none of its own, as plain text: that of the first case, which is the usual one.
     #[must_use]
     pub fn default_remedy(self) -> String {
         match self.cases() {
             [first, others @ ..] if others.iter().all(|case| case.remedy == first.remedy) => {
                 without_links(first.remedy)
             }
-            _ => format!("`rivven-node explain {self}` lists the remedy for each cause"),
+            [first, ..] => {
+                let remedy = without_links(first.remedy);
+                format!("{remedy}. For other causes, see `rivven-node explain {self}`")
+            }
+            [] => String::new(),
         }
     }
 }

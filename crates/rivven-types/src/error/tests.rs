@@ -130,3 +130,9 @@ fn a_link_becomes_its_text_and_its_page() {
         "run `a [b]`, or reset it (docs/operating/x.md#y), and go (docs/z.md)"
     );
 }
+
+#[test]
+fn a_code_with_several_remedies_gives_the_first_and_points_to_the_others() {
+    let expected = "correct the request, and repeat it. For other causes, see `rivven-node explain invalid-group-request`";
+    assert_eq!(codes::INVALID_GROUP_REQUEST.default_remedy(), expected);
+}

@@ -12,7 +12,7 @@ codes! {
         "no connection was established before the deadline" => "repeat later",
     }
     NOT_SENT = "not-sent", Unavailable, Undelivered {
-        "the request did not leave this node" => "repeat",
+        "the request did not leave this node" => "repeat the call after a pause",
     }
     MAYBE_EXECUTED = "maybe-executed", Unknown, Handled {
         "the connection was lost during the call, or after all data of a transfer was sent"

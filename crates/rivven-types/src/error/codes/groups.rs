@@ -5,7 +5,7 @@ codes! {
 
     INVALID_GROUP_REQUEST = "invalid-group-request", Invalid {
         "a name, a subscription, a timeout or an offset is beyond its [limit](streams.md#consumer-groups)"
-            => "follow the message",
+            => "correct the request, and repeat it",
         "a member joins without a subscription" => "give it a subscription",
         "a value is not in its range" => "choose one that is",
         "the metadata of an offset is too large" => "store less",

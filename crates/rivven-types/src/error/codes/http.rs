@@ -4,14 +4,15 @@ codes! {
     OF_HTTP = "http";
 
     BAD_PARAMETER = "bad-parameter", Usage {
-        "a parameter of the request or the command is invalid; the message names the fault" => "correct it",
+        "a parameter of the request or the command is invalid; the message names the fault"
+            => "correct the parameter, and repeat the request",
     }
     BAD_ENCODING = "bad-encoding", Invalid {
         "the path or the query is not UTF-8 after percent-decoding"
             => "percent-encode the UTF-8 bytes of the text",
     }
     BAD_JSON = "bad-json", Usage {
-        "the JSON is invalid; the message names the fault" => "correct it",
+        "the JSON is invalid; the message names the fault" => "correct the JSON, and repeat the request",
     }
     HOST_MISSING = "host-missing", Invalid {
         "the request has no `Host` header" => "send the address of the server as `Host`",
@@ -41,7 +42,7 @@ codes! {
         "a new token has an unknown role" => "choose one of the [roles](operating/secure.md#roles)",
     }
     BAD_API_TOKEN = "bad-api-token", Invalid {
-        "the name of a new token is invalid" => "correct it",
+        "the name of a new token is invalid" => "choose a name in the form that the message describes",
     }
     API_TOKEN_LIFE = "api-token-life", Invalid {
         "the life of a new token is not between 1 minute and 10 years" => "choose a value in this range",

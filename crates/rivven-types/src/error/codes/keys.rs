@@ -4,7 +4,8 @@ codes! {
     OF_KEYS = "keys";
 
     NO_LEADER = "no-leader", Unavailable {
-        "no leader answered in time" => "repeat",
+        "no leader answered in time"
+            => "repeat after a pause. If it persists, `rivven-node status` shows which voters are missing",
     }
     OVERLOADED = "overloaded", Unavailable, Refused {
         "too many calls are in flight, or a large write has waited too long for its turn"

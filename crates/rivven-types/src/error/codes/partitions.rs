@@ -26,7 +26,8 @@ codes! {
          other data than expected, or the data of another cluster"
             => "correct the path",
         "another process uses the store" => "stop that node",
-        "the directory or file given to `store replay` lacks records to replay" => "do as the message says",
+        "the directory or file given to `store replay` lacks records to replay"
+            => "name a directory or file that has the records",
     }
     UNKNOWN_PARTITION = "unknown-partition", NotFound, Undelivered {
         "the topic has fewer partitions" => "check the number",
@@ -115,10 +116,10 @@ codes! {
     }
     INVALID_MOVE = "invalid-move", Conflict {
         "the source node has no replica of the partition, or that replica is already moving"
-            => "do what the message says",
+            => "name a node that has a replica which is not moving",
         "the target node already has a replica of the partition, or takes no replicas. Or its zone \
          already has its share of the partition's replicas"
-            => "do what the message says",
+            => "choose another target node",
     }
     NO_ROOM = "no-room", Conflict {
         "the move would fill the node beyond 85 % of its capacity" => "choose another node, or make room",
@@ -154,7 +155,7 @@ codes! {
         "the command comes from an earlier start of the node" => "nothing; the later start is registered",
     }
     INVALID_ZONE = "invalid-zone", Invalid {
-        "the zone name is empty or too long" => "choose another",
+        "the zone name is empty or too long" => "choose a name of 1 to 255 bytes",
     }
     NOT_ENOUGH_ZONES = "not-enough-zones", Invalid {
         "`zones` is `hard`, and there are fewer zones than replicas"
@@ -194,13 +195,14 @@ codes! {
         "another node leads, or the topic was deleted" => "stop, and carry out the next duty",
     }
     STORAGE_FAILED = "storage-failed", Failed {
-        "a handler of the application could not use a file" => "see the message",
+        "a handler of the application could not use a file"
+            => "check the path, the permissions and the free space on the node that served the call",
     }
     LEADERSHIP_RELEASED = "leadership-released", Conflict, Refused {
-        "this process has released the partition" => "stop",
+        "this process has released the partition" => "stop serving the partition",
     }
     NODE_STOPPED = "node-stopped", Unavailable, Refused {
-        "this node has stopped" => "nothing",
+        "this node has stopped" => "ask another node, or start this one again",
     }
     REPLICA_FAILED = "replica-failed", Unavailable, Refused {
         "the replica has [failed](partitions.md#a-replica-that-cannot-serve)"

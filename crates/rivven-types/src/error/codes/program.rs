@@ -11,7 +11,7 @@ codes! {
     }
     PATH_NOT_UTF8 = "path-not-utf8", Usage {
         "a path on the command line, or a setting in an environment variable, is not UTF-8"
-            => "choose another",
+            => "choose a path or a value that is UTF-8",
     }
     NO_HOLDER = "no-holder", Usage {
         "`cert issue` names no holder" => "add `--node`, `--client` or `--operator`",
@@ -106,9 +106,9 @@ codes! {
         "the wait for a lock was interrupted, so the command that needed the lock did not run" => "nothing",
     }
     IO = "io", Failed {
-        "the operating system, or a step of the demo, failed" => "see the message",
+        "the operating system, or a step of the demo, failed" => "remove the cause, and repeat the command",
     }
     FAILED = "failed", Failed {
-        "the operating system, or a step of the demo, failed" => "see the message",
+        "the operating system, or a step of the demo, failed" => "remove the cause, and repeat the command",
     }
 }

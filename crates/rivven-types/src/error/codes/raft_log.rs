@@ -92,19 +92,19 @@ codes! {
     }
     TRUNCATED = "truncated", Failed {
         "a record of the log cannot be decoded. The code appears as the reason within `log-damaged`"
-            => "see `log-damaged`",
+            => "treat it as [a damaged log](operating/data-directory.md#a-damaged-log)",
     }
     TRAILING_BYTES = "trailing-bytes", Failed {
         "a record of the log cannot be decoded. The code appears as the reason within `log-damaged`"
-            => "see `log-damaged`",
+            => "treat it as [a damaged log](operating/data-directory.md#a-damaged-log)",
     }
     INVALID_VALUE = "invalid-value", Failed {
         "a record of the log cannot be decoded. The code appears as the reason within `log-damaged`"
-            => "see `log-damaged`",
+            => "treat it as [a damaged log](operating/data-directory.md#a-damaged-log)",
     }
     UNKNOWN_KIND = "unknown-kind", Failed {
         "a record of the log has a kind that this release does not know. The code appears as the reason \
          within `log-newer-format`"
-            => "see `log-newer-format`",
+            => "run the release that wrote the log",
     }
 }

@@ -7,7 +7,8 @@ codes! {
         "the records of one append exceed 1 MiB" => "split them",
     }
     INVALID_APPEND = "invalid-append", Invalid {
-        "the append has no record, or the producer id 0" => "correct it",
+        "the append has no record, or the producer id 0"
+            => "send at least one record, with a producer id above 0",
     }
     OFFSET_OUT_OF_RANGE = "offset-out-of-range", Conflict {
         "retention has removed the offset, or it is beyond the end" => "use an offset that the error names",
@@ -30,7 +31,8 @@ codes! {
     ARCHIVE_UNUSABLE = "archive-unusable", Failed {
         "the directory of a backup of records cannot be read or written, is in use, or is another \
          cluster's"
-            => "do as the message says",
+            => "check the path and its permissions, wait for the backup that uses it, or name another \
+                directory",
     }
     BACKUP_VOLUME_ABSENT = "backup-volume-absent", Failed {
         "earlier backups went to a volume that is not mounted"

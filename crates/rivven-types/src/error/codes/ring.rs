@@ -7,10 +7,11 @@ codes! {
         "the ring has no nodes" => "add one",
     }
     INVALID_NAME = "invalid-name", Invalid {
-        "the name of a node or zone is empty or too long" => "choose another",
+        "the name of a node or zone is empty or too long"
+            => "choose a name that is not empty, or a shorter one",
     }
     INVALID_VIRTUAL_NODES = "invalid-virtual-nodes", Invalid {
-        "the number is outside the documented range" => "choose another",
+        "the number is outside the documented range" => "choose a number in the range",
     }
     TOO_MANY_TOKENS = "too-many-tokens", Conflict {
         "the ring is at this limit" => "use fewer nodes or virtual nodes",

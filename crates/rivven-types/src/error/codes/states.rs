@@ -79,7 +79,7 @@ codes! {
             => "enlarge the volume, or remove records or other files",
     }
     QUERY_FAILED = "query-failed", Failed {
-        "the program's `query` has failed or panicked" => "follow the message",
+        "the program's `query` has failed or panicked" => "correct the query, or the program's `query`",
         "the node does not know the query" => "check the name of the state, and use their types",
         "the reply has no form in JSON" => "the keys of a map must be texts or numbers",
     }
