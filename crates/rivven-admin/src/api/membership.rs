@@ -1,5 +1,6 @@
 //! Bodies about the members of the cluster and their votes.
 
+use rivven_cluster::membership::DEFAULT_PRIORITY;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -51,8 +52,14 @@ pub struct MembershipMemberBody {
     pub lag: Option<u64>,
     /// True if the member is being removed permanently.
     pub leaving: bool,
-    /// Priority for leadership. [`DEFAULT_PRIORITY`](rivven_cluster::membership::DEFAULT_PRIORITY) is normal.
+    /// Priority for leadership. [`DEFAULT_PRIORITY`] is normal.
+    // The default keeps the field optional in the OpenAPI document, and so its type in generated clients.
+    #[serde(default = "default_priority")]
     pub priority: u16,
+}
+
+const fn default_priority() -> u16 {
+    DEFAULT_PRIORITY
 }
 
 /// State of a quorum.

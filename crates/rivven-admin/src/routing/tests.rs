@@ -396,3 +396,12 @@ fn every_operation_has_one_of_the_declared_tags() {
     assert_eq!(used, declared);
     assert_eq!(paths["/v1/locks/{name}"]["post"]["tags"][0], "locks");
 }
+
+#[test]
+fn generated_clients_keep_their_types() {
+    let document: serde_json::Value = serde_json::from_slice(&openapi::document().unwrap()).unwrap();
+    let schemas = &document["components"]["schemas"];
+    assert!(schemas["HealthProblem"].is_object());
+    let required = schemas["MembershipMemberBody"]["required"].as_array().unwrap();
+    assert!(required.iter().all(|field| field != "priority"));
+}
