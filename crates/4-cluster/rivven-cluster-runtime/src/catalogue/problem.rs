@@ -10,7 +10,8 @@ use crate::ProblemKind;
 
 /// Problem that a node reports about itself, and that an operator must fix. The node keeps retrying meanwhile.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(default)]
+// Clients that are generated from the OpenAPI document know the type under this name.
+#[serde(default, rename = "HealthProblem")]
 #[non_exhaustive]
 pub struct Problem {
     /// Stable code in kebab case.
