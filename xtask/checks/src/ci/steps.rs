@@ -141,7 +141,7 @@ const CLUSTER_TESTS: &[Row] = &[
 /// Second tier: the tests that run in `rivven-sim`.
 const SIMULATED_TESTS: &[Row] = &[(
     "test-world",
-    "test --workspace --test world --test unfit_nodes --test own_state --test supervision",
+    "test --workspace --test programs --test world --test unfit_nodes --test own_state --test supervision",
 )];
 
 #[rustfmt::skip]

@@ -1,0 +1,1 @@
+//! Entities: stored values with one writer, whose calls apply once.

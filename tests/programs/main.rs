@@ -1,0 +1,10 @@
+//! What a program relies on, on simulated clusters: typed calls, entities, typed keys, locks, shards and singletons.
+
+mod calls;
+mod entities;
+mod expiry;
+mod keys;
+mod limits;
+mod locks;
+mod shards;
+mod singletons;

@@ -1,0 +1,1 @@
+//! Shards that fail or move.

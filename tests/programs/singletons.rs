@@ -1,0 +1,1 @@
+//! Singletons that fail.
