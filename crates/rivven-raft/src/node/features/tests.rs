@@ -216,7 +216,8 @@ async fn an_upgraded_group_reaches_the_base_level_and_no_higher_one() {
         let cluster = rivven_types::ClusterId::from_bytes([1; 16]);
         let dir = crate::NodeDir::open(root.path().join("1"), cluster, 1, [1; 16]).unwrap();
         let builder = RaftNode::builder(config).fabric(&Fabric::new()).data_dir(dir);
-        let builder = builder.state_machine(KvStore::new());
+        // The paused clock would not wait for a writer thread.
+        let builder = builder.inline_writes().state_machine(KvStore::new());
         builder.release_level(level).start().await.unwrap()
     };
     let old = start(3).await;
