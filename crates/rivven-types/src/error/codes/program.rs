@@ -7,7 +7,7 @@ codes! {
         "`RIVVEN_LOG` is not a valid log filter" => "use a filter such as `info,rivven_raft=debug`",
     }
     LOG_NOT_STARTED = "log-not-started", Failed {
-        "the process already has a logger" => "report this bug",
+        "the logger of the process cannot take a new filter" => "report this bug",
     }
     PATH_NOT_UTF8 = "path-not-utf8", Usage {
         "a path on the command line, or a setting in an environment variable, is not UTF-8"
@@ -87,6 +87,10 @@ codes! {
          token. That file is `admin.token`, or the one that `--admin-token` names"
             => "check its owner and mode. Or remove `admin.token`: a node creates a new one when it \
                 starts",
+    }
+    SETUP_FAILED = "setup-failed", Failed {
+        "the [setup of your program](embedding.md) has returned an error, or has panicked"
+            => "correct the cause, then start it again",
     }
     NODE_FAILED = "node-failed", Failed {
         "the node has stopped for the reason in the message" => "correct the cause, then start it again",
