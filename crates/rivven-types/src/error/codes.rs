@@ -39,6 +39,7 @@ mod configuration;
 mod data_directory;
 mod datagrams;
 mod doctor;
+mod entities;
 mod founding;
 mod groups;
 mod http;
@@ -55,8 +56,8 @@ mod transfers;
 
 pub use self::{
     backups::*, calls::*, certificates::*, configuration::*, data_directory::*, datagrams::*, doctor::*,
-    founding::*, groups::*, http::*, keys::*, members::*, partitions::*, processes::*, program::*,
-    raft_log::*, records::*, ring::*, states::*, transfers::*,
+    entities::*, founding::*, groups::*, http::*, keys::*, members::*, partitions::*, processes::*,
+    program::*, raft_log::*, records::*, ring::*, states::*, transfers::*,
 };
 
 /// All subjects with their codes.
@@ -76,6 +77,7 @@ pub static SUBJECTS: &[Subject] = &[
     OF_RECORDS,
     OF_GROUPS,
     OF_STATES,
+    OF_ENTITIES,
     OF_RING,
     OF_CALLS,
     OF_TRANSFERS,
