@@ -5,12 +5,16 @@ pub(super) mod write;
 
 use bytes::Bytes;
 
-use self::write::Writer;
+use self::write::{MAX_DELETED_KEYS, Writer};
 use crate::{
     KeyRange, KvCommand, KvCompare, KvOp, KvReadError, KvResponse, KvStore, KvTxn, LeaseId, Lifetime,
     Refusal,
-    lease::{self, MAX_LEASES},
+    lease::{self, Lease, MAX_LEASES},
 };
+
+/// Maximum number of keys that expire in one revision while keys with a time to live are written fast. Half of the
+/// history, so that watches can follow.
+const MAX_EXPIRED_KEYS: usize = 50_000;
 
 impl KvStore {
     /// Executes one command. Deterministic: the same commands lead to the same state.
@@ -45,14 +49,19 @@ impl KvStore {
 
     /// Removes the keys of leases that have expired at this log time, all in one revision.
     ///
-    /// Deletes about [`MAX_DELETED_KEYS`](crate::MAX_DELETED_KEYS) keys per call; later calls delete the others.
+    /// Deletes about [`MAX_DELETED_KEYS`] keys per call; later calls delete the others.
+    /// With [separate](Self::separate_key_leases) key leases it deletes as many as have got a time to live since the
+    /// last call, if that is more, and at most 50,000. So expiry keeps up with the writes.
     pub fn expire(&mut self, log_time_ms: u64) {
+        let limit = match self.separates_key_leases {
+            true => self
+                .leases
+                .fresh_of_keys()
+                .clamp(MAX_DELETED_KEYS, MAX_EXPIRED_KEYS),
+            false => MAX_DELETED_KEYS,
+        };
         let mut writer = Writer::new(self);
-        while writer.may_delete()
-            && let Some(lease) = writer.pop_lease(log_time_ms)
-        {
-            writer.delete_leased(lease);
-        }
+        writer.expire(log_time_ms, limit);
         writer.finish();
         self.leases.begin(log_time_ms);
     }
@@ -71,7 +80,7 @@ impl KvStore {
     }
 
     fn put(&mut self, key: &str, value: Bytes, lifetime: Lifetime) -> KvResponse {
-        if let Err(refusal) = write::check_lifetimes(self, [lifetime]) {
+        if let Err(refusal) = write::check_lifetimes(self, [(key, lifetime)]) {
             return KvResponse::Refused(refusal);
         }
         let mut writer = Writer::new(self);
@@ -106,11 +115,7 @@ impl KvStore {
         let holds = |compare: &KvCompare| compare.holds(self.get(&compare.key));
         let succeeded = txn.compare.iter().all(holds);
         let ops = if succeeded { txn.then } else { txn.otherwise };
-        let lifetimes = ops.iter().map(|op| match op {
-            KvOp::Put { lifetime, .. } => *lifetime,
-            KvOp::Delete { .. } | KvOp::DeleteRange { .. } | KvOp::Range { .. } => Lifetime::Unlimited,
-        });
-        if let Err(refusal) = write::check_lifetimes(self, lifetimes) {
+        if let Err(refusal) = write::check_lifetimes(self, ops.iter().filter_map(KvOp::as_put)) {
             return KvResponse::Refused(refusal);
         }
         let mut writer = Writer::new(self);
@@ -124,10 +129,10 @@ impl KvStore {
     }
 
     fn grant(&mut self, ttl_ms: u64) -> KvResponse {
-        if self.leases.len() >= MAX_LEASES {
+        if self.used().leases >= MAX_LEASES as u64 {
             return KvResponse::Refused(lease::too_many());
         }
-        let owner = self.owners.granted();
+        let owner = self.owners.granted(false);
         let lease = self.leases.grant(ttl_ms, false, owner);
         KvResponse::Leased { lease, ttl_ms }
     }
@@ -140,10 +145,9 @@ impl KvStore {
     }
 
     fn revoke(&mut self, lease: LeaseId) -> KvResponse {
-        let Some(ended) = self.leases.remove(lease) else {
+        if self.end_lease(lease).is_none() {
             return KvResponse::Refused(lease::not_found(lease));
-        };
-        self.owners.ended(ended.owner);
+        }
         let mut writer = Writer::new(self);
         let deleted = writer.delete_leased(lease);
         KvResponse::DeletedRange {
@@ -151,6 +155,13 @@ impl KvStore {
             deleted,
             more: false,
         }
+    }
+
+    /// Removes a lease, and gives it back to its owner. The caller deletes its keys.
+    fn end_lease(&mut self, id: LeaseId) -> Option<Lease> {
+        let lease = self.leases.remove(id)?;
+        self.owners.ended(lease.owner, lease.of_key);
+        Some(lease)
     }
 
     fn compact(&mut self, revision: u64) -> KvResponse {

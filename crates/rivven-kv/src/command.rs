@@ -41,12 +41,16 @@ pub enum Lifetime {
     /// The key stays until it is deleted.
     #[default]
     Unlimited,
-    /// The key is removed with this lease, which must exist.
+    /// The key is removed with this lease, which must exist. A lease that [`Self::Ttl`] has created is accepted for
+    /// its own key only, which then keeps its expiry.
     Lease(LeaseId),
     /// The key is removed after this many milliseconds of log time. It gets a lease of its own, which ends
-    /// when the key is deleted or put again. From [`MIN_LEASE_TTL_MS`](crate::MIN_LEASE_TTL_MS) to
+    /// when the key is deleted or gets another lifetime. From [`MIN_LEASE_TTL_MS`](crate::MIN_LEASE_TTL_MS) to
     /// [`MAX_LEASE_TTL_MS`](crate::MAX_LEASE_TTL_MS).
     Ttl(u64),
+    /// The key keeps its lease, and so its expiry. A key that does not exist gets none. A cluster needs feature level
+    /// 10 for it.
+    Keep,
 }
 
 /// Command that changes a [`KvStore`](crate::KvStore).
@@ -220,7 +224,7 @@ pub enum KvResponse {
         revision: u64,
         /// Previous [`KvEntry::mod_revision`], if the key existed.
         previous: Option<u64>,
-        /// Lease of the key: the requested one, or a new one for [`Lifetime::Ttl`].
+        /// Lease of the key: the requested or kept one, or a new one for [`Lifetime::Ttl`].
         lease: Option<LeaseId>,
     },
     /// The key does not exist any more.
@@ -348,6 +352,31 @@ impl KvCommand {
             lifetime: Lifetime::Unlimited,
         }
     }
+
+    /// Iterates over all lifetimes that the command names, in both branches of a transaction.
+    pub fn lifetimes(&self) -> impl Iterator<Item = Lifetime> {
+        let (single, txn) = match self {
+            Self::Put { lifetime, .. } | Self::Cas { lifetime, .. } => (Some(*lifetime), None),
+            Self::Txn(txn) => (None, Some(txn)),
+            Self::Delete { .. }
+            | Self::DeleteRange { .. }
+            | Self::GrantLease { .. }
+            | Self::RenewLease { .. }
+            | Self::RevokeLease { .. }
+            | Self::Compact { .. } => (None, None),
+        };
+        let ops = txn
+            .into_iter()
+            .flat_map(|txn| txn.then.iter().chain(&txn.otherwise));
+        let of_ops = ops.filter_map(KvOp::as_put).map(|(_, lifetime)| lifetime);
+        single.into_iter().chain(of_ops)
+    }
+
+    /// Whether the command names [`Lifetime::Keep`], which release 0.1.5 cannot decode.
+    #[must_use]
+    pub fn keeps_expiry(&self) -> bool {
+        self.lifetimes().any(|lifetime| lifetime == Lifetime::Keep)
+    }
 }
 
 impl KvOp {
@@ -368,6 +397,14 @@ impl KvOp {
     pub fn get(key: impl Into<String>) -> Self {
         let range = KeyRange::key(key);
         Self::Range { range, limit: 1 }
+    }
+
+    /// Key and lifetime of a put.
+    pub(super) fn as_put(&self) -> Option<(&str, Lifetime)> {
+        match self {
+            Self::Put { key, lifetime, .. } => Some((key, *lifetime)),
+            Self::Delete { .. } | Self::DeleteRange { .. } | Self::Range { .. } => None,
+        }
     }
 }
 

@@ -84,12 +84,20 @@ impl Expiry {
         }
     }
 
+    /// Deadline and id that [`Self::pop`] would remove.
+    pub(crate) fn peek(&self, now_ms: u64) -> Option<(u64, u64)> {
+        let (&(at, id), ()) = self.due.first()?;
+        (at <= now_ms).then_some((at, id))
+    }
+
+    /// Number of ids whose time to live starts at the next tick.
+    pub(crate) const fn fresh(&self) -> usize {
+        self.fresh.len()
+    }
+
     /// Removes and returns the next id that has expired by `now_ms`, earliest first.
     pub fn pop(&mut self, now_ms: u64) -> Option<u64> {
-        let (&(at, id), ()) = self.due.first()?;
-        if at > now_ms {
-            return None;
-        }
+        let (_, id) = self.peek(now_ms)?;
         self.remove(id);
         Some(id)
     }

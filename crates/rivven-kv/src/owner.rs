@@ -28,8 +28,38 @@ pub struct KvUse {
     pub keys: u64,
     /// Bytes of keys and values, plus 160 per key.
     pub bytes: u64,
-    /// Number of leases.
+    /// Number of leases, without [separate](crate::KvStore::separate_key_leases) ones of keys with a time to live.
     pub leases: u64,
+}
+
+/// Everything that belongs to one owner.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Account {
+    pub(crate) keys: u64,
+    pub(crate) bytes: u64,
+    pub(crate) granted_leases: u64,
+    pub(crate) key_leases: u64,
+}
+
+impl Account {
+    /// Use that counts against quotas.
+    pub(crate) const fn counted(&self, separates_key_leases: bool) -> KvUse {
+        KvUse {
+            keys: self.keys,
+            bytes: self.bytes,
+            leases: match separates_key_leases {
+                true => self.granted_leases,
+                false => self.granted_leases + self.key_leases,
+            },
+        }
+    }
+
+    const fn leases(&mut self, of_key: bool) -> &mut u64 {
+        match of_key {
+            true => &mut self.key_leases,
+            false => &mut self.granted_leases,
+        }
+    }
 }
 
 /// Current entry of a key, and its owner.
@@ -52,7 +82,7 @@ pub(crate) const fn key_bytes(key: &str, value: &[u8]) -> u64 {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Owners {
     ids: SharedMap<Arc<str>, OwnerId>,
-    uses: SharedMap<OwnerId, (Arc<str>, KvUse)>,
+    uses: SharedMap<OwnerId, (Arc<str>, Account)>,
     /// Bytes of all keys, including those of nobody.
     pub(crate) bytes: u64,
     /// Owner of what the current command adds.
@@ -65,7 +95,7 @@ impl Owners {
     }
 
     /// Owners in the order of their numbers.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (OwnerId, &Arc<str>, KvUse)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (OwnerId, &Arc<str>, Account)> {
         self.uses.iter().map(|(id, (name, used))| (*id, name, *used))
     }
 
@@ -82,9 +112,9 @@ impl Owners {
         known.copied()
     }
 
-    pub(crate) fn get(&self, name: &str) -> KvUse {
+    pub(crate) fn get(&self, name: &str) -> Account {
         let used = self.id_of(name).and_then(|id| self.uses.get(&id));
-        used.map_or_else(KvUse::default, |(_, used)| *used)
+        used.map_or_else(Account::default, |(_, used)| *used)
     }
 
     /// Lets everything that is added until [`Self::leave`] belong to `name`.
@@ -97,7 +127,7 @@ impl Owners {
             let id = self.free_id();
             let name: Arc<str> = name.into();
             self.ids.insert(Arc::clone(&name), id);
-            self.uses.insert(id, (name, KvUse::default()));
+            self.uses.insert(id, (name, Account::default()));
             id
         });
     }
@@ -142,18 +172,21 @@ impl Owners {
     }
 
     /// Counts a new lease, and returns its owner.
-    pub(crate) fn granted(&mut self) -> OwnerId {
-        self.change(self.current, |used| used.leases += 1);
+    pub(crate) fn granted(&mut self, of_key: bool) -> OwnerId {
+        self.change(self.current, |used| *used.leases(of_key) += 1);
         self.current
     }
 
     /// Gives back a lease that has ended.
-    pub(crate) fn ended(&mut self, owner: OwnerId) {
-        self.change(owner, |used| used.leases = used.leases.saturating_sub(1));
+    pub(crate) fn ended(&mut self, owner: OwnerId, of_key: bool) {
+        self.change(owner, |used| {
+            let leases = used.leases(of_key);
+            *leases = leases.saturating_sub(1);
+        });
     }
 
     /// Changes a use, and removes the owner if nothing is left, unless its command is being executed.
-    fn change(&mut self, id: OwnerId, change: impl FnOnce(&mut KvUse)) {
+    fn change(&mut self, id: OwnerId, change: impl FnOnce(&mut Account)) {
         if id == 0 {
             return;
         }
@@ -161,7 +194,7 @@ impl Owners {
             return;
         };
         change(used);
-        if *used == KvUse::default()
+        if *used == Account::default()
             && id != self.current
             && let Some((name, _)) = self.uses.remove(&id)
         {
@@ -174,7 +207,7 @@ impl Owners {
         let ascends = self.uses.last().map_or(0, |(last, _)| *last) < id;
         let name: Arc<str> = name.into();
         let new = ascends && self.ids.insert(Arc::clone(&name), id).is_none();
-        self.uses.insert(id, (name, KvUse::default()));
+        self.uses.insert(id, (name, Account::default()));
         new.then_some(())
     }
 
@@ -187,7 +220,7 @@ impl Owners {
     /// Completes the restoration. `None` if nothing belongs to an owner.
     pub(crate) fn restored(&mut self) -> Option<()> {
         self.current = 0;
-        let unused = self.uses.iter().any(|(_, (_, used))| *used == KvUse::default());
+        let unused = self.uses.iter().any(|(_, (_, used))| *used == Account::default());
         (!unused).then_some(())
     }
 }

@@ -4,7 +4,10 @@ mod lease_owner;
 
 use rivven_types::{Code, codes};
 
-use crate::{KvCommand, KvOp, KvResponse, KvStore, KvUse, Lifetime, Refusal, owner::key_bytes};
+use crate::{
+    KvCommand, KvOp, KvResponse, KvStore, KvUse, Lifetime, Refusal,
+    owner::{Account, key_bytes},
+};
 
 /// Default number of leases that all clients together may have.
 const MAX_CLIENT_LEASES: u64 = 90_000;
@@ -215,21 +218,35 @@ impl KvStore {
     /// Keys, bytes and leases of the client `owner`.
     #[must_use]
     pub fn used_by(&self, owner: &str) -> KvUse {
-        self.owners.get(owner)
+        self.owners.get(owner).counted(self.separates_key_leases)
     }
 
     /// Keys, bytes and leases of all clients and members.
     #[must_use]
     pub const fn used(&self) -> KvUse {
-        KvUse {
-            keys: self.map.len() as u64,
-            bytes: self.owners.bytes,
-            leases: self.leases.len() as u64,
-        }
+        self.total().counted(self.separates_key_leases)
+    }
+
+    /// Like [`Self::used`], but always with the leases of keys, which take memory as others do.
+    #[must_use]
+    #[doc(hidden)]
+    pub const fn stored(&self) -> KvUse {
+        self.total().counted(false)
     }
 
     /// Clients to which keys or leases belong, with their use.
     pub fn owners(&self) -> impl Iterator<Item = (&str, KvUse)> {
-        self.owners.iter().map(|(_, name, used)| (&**name, used))
+        let accounts = self.owners.iter();
+        let uses = accounts.map(|(_, name, account)| (&**name, account.counted(self.separates_key_leases)));
+        uses.filter(|(_, used)| *used != KvUse::default())
+    }
+
+    const fn total(&self) -> Account {
+        Account {
+            keys: self.map.len() as u64,
+            bytes: self.owners.bytes,
+            granted_leases: (self.leases.len() - self.leases.of_keys()) as u64,
+            key_leases: self.leases.of_keys() as u64,
+        }
     }
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// Prefix of the keys that a cluster uses itself, such as those of locks and consumer groups.
-const OWN_KEYS: &str = "rivven/";
+pub(crate) const OWN_KEYS: &str = "rivven/";
 
 /// Range of keys with an inclusive start and an exclusive end, in the order of their UTF-8 bytes.
 ///

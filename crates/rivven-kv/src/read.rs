@@ -250,7 +250,7 @@ impl KvStore {
         })
     }
 
-    /// Number of leases.
+    /// Number of leases, including those of keys with a time to live.
     #[must_use]
     pub const fn leases(&self) -> usize {
         self.leases.len()

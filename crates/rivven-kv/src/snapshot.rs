@@ -148,7 +148,7 @@ fn read_owners(store: &mut KvStore, input: &mut dyn Read) -> io::Result<()> {
 fn read_leases(store: &mut KvStore, granted: u64, with_owners: bool, input: &mut dyn Read) -> io::Result<()> {
     for _ in 0..read_u64(input)? {
         let (id, of_key, ttl_ms, at_ms): LeaseRecord = read_owned(store, with_owners, input)?;
-        let owner = store.owners.granted();
+        let owner = store.owners.granted(of_key);
         let keys = 0;
         let lease = Lease { keys, of_key, owner };
         let restored = store.leases.restore(id, lease, Deadline { ttl_ms, at_ms });

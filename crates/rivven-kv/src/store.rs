@@ -39,6 +39,7 @@ pub struct KvStore {
     pub(super) leases: Leases,
     pub(super) owners: Owners,
     pub(super) spares_own_keys: bool,
+    pub(super) separates_key_leases: bool,
 }
 
 blocks!(KvStore, history, map, leases);
@@ -54,6 +55,18 @@ impl KvStore {
     /// range. Default: `false`. No snapshot has this choice, so make it before each command.
     pub const fn spare_own_keys(&mut self, spares: bool) {
         self.spares_own_keys = spares;
+    }
+
+    /// Sets whether the leases of keys with a [time to live](crate::Lifetime::Ttl) are treated apart from granted ones.
+    /// Default: `false`. No snapshot has this choice, so make it before each command and each [`Self::expire`].
+    ///
+    /// | Rule | `false` | `true` |
+    /// |---|---|---|
+    /// | they count against [`MAX_LEASES`](crate::MAX_LEASES) and quotas of leases | yes | no |
+    /// | a put may name the lease that its key has | if it was granted, and is not full | always |
+    /// | expiry | in the order of the deadlines | after granted leases and keys below `rivven/` |
+    pub const fn separate_key_leases(&mut self, separates: bool) {
+        self.separates_key_leases = separates;
     }
 }
 

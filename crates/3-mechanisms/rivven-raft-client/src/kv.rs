@@ -5,7 +5,10 @@ use std::io::{self, Read, Write};
 use rivven_kv::{KeyRange, KeyUse, KvCommand, KvQuotas, KvResponse, KvStore, Refusal};
 use rivven_transport_rpc::identity::{KeyGrants, Role};
 
-use crate::{ApplyCtx, StateMachine, machine::not_allowed};
+use crate::{ApplyCtx, RIVVEN_FEATURE, StateMachine, machine::not_allowed};
+
+/// Level of the feature `rivven` from which on a write can keep an expiry, and the leases of keys are separate.
+const KEY_LEASES_LEVEL: u32 = 10;
 
 impl StateMachine for KvStore {
     type Command = KvCommand;
@@ -17,6 +20,12 @@ impl StateMachine for KvStore {
 
     fn check(command: &KvCommand) -> Result<(), Refusal> {
         command.check()
+    }
+
+    fn requires(command: &KvCommand) -> Option<(&'static str, u32)> {
+        command
+            .keeps_expiry()
+            .then_some((RIVVEN_FEATURE, KEY_LEASES_LEVEL))
     }
 
     fn is_renewal(command: &KvCommand) -> bool {
@@ -50,11 +59,13 @@ impl StateMachine for KvStore {
         Some(self)
     }
 
-    fn apply(&mut self, _ctx: &ApplyCtx, command: KvCommand) -> KvResponse {
+    fn apply(&mut self, ctx: &ApplyCtx, command: KvCommand) -> KvResponse {
+        ctx.set_rules_of(self);
         self.execute(command)
     }
 
     fn apply_for(&mut self, ctx: &ApplyCtx, client: &str, command: KvCommand) -> KvResponse {
+        ctx.set_rules_of(self);
         let quotas = KvQuotas::default();
         if ctx.of_restricted_client {
             return self.execute_for_restricted(client, &quotas, command);
@@ -71,6 +82,7 @@ impl StateMachine for KvStore {
     }
 
     fn tick(&mut self, ctx: &ApplyCtx) {
+        ctx.set_rules_of(self);
         self.expire(ctx.log_time_ms);
     }
 
@@ -96,6 +108,16 @@ impl StateMachine for KvStore {
 
     fn restore(&mut self, snapshot: Self) {
         *self = snapshot;
+        // Until the next command or tick names the level, this decides only which use is reported.
+        self.separate_key_leases(true);
+    }
+}
+
+impl ApplyCtx {
+    /// Lets `store` treat leases as the feature level of this entry demands.
+    #[doc(hidden)]
+    pub const fn set_rules_of(&self, store: &mut KvStore) {
+        store.separate_key_leases(self.rivven_level >= KEY_LEASES_LEVEL);
     }
 }
 

@@ -142,7 +142,7 @@ impl ClusterState {
     fn publish(&self) {
         self.published.publish(&self.partitions);
         self.published.publish_certificates(&self.certificates);
-        self.published.publish_kv_use(self.kv.used());
+        self.published.publish_kv_use(&self.kv);
         self.published.publish_api_tokens(&self.api_tokens);
         self.published.publish_join_tokens(&self.tokens);
         self.published.publish_memory(&self.memory);
@@ -227,6 +227,7 @@ impl ClusterState {
     /// voters.
     fn apply_kv(&mut self, ctx: &ApplyCtx, client: Option<&str>, command: KvCommand) -> KvResponse {
         self.kv.spare_own_keys(ctx.rivven_level >= OWN_KEYS_LEVEL);
+        ctx.set_rules_of(&mut self.kv);
         let quotas = kv_quotas(&self.quotas);
         let map = self.partitions.map();
         if let KvCommand::Txn(txn) = &command
@@ -321,8 +322,7 @@ impl StateMachine for ClusterState {
             Op::Replicas(_) => ReplicaCommand::LEVEL,
             Op::Memory(_) => MemoryCommand::LEVEL,
             Op::States(_) => StateChange::LEVEL,
-            Op::Kv(KvCommand::Txn(txn)) if transactions::length(txn) > MAX_TXN_OPS => transactions::LEVEL,
-            Op::Kv(_) => 0,
+            Op::Kv(command) => kv_level(command),
         };
         let level = command.ops.iter().map(level).max().filter(|level| *level > 0)?;
         Some((RIVVEN_FEATURE, level))
@@ -440,7 +440,7 @@ impl StateMachine for ClusterState {
     }
 
     fn size_hint(&self) -> u64 {
-        memory::needed(&self.kv.used(), self.partitions.map())
+        memory::needed(&self.kv.stored(), self.partitions.map())
     }
 
     fn store_to_defragment(&mut self) -> Option<&mut KvStore> {
@@ -469,8 +469,18 @@ impl StateMachine for ClusterState {
 
     fn restore(&mut self, snapshot: Self::Snapshot) {
         self.replace(snapshot);
+        // Until the next command or tick names the level, this decides only which use is reported.
+        self.kv.separate_key_leases(true);
         self.publish();
     }
+}
+
+/// Level of the feature `rivven` that a command for the keys needs, or 0.
+fn kv_level(command: &KvCommand) -> u32 {
+    let is_long = matches!(command, KvCommand::Txn(txn) if transactions::length(txn) > MAX_TXN_OPS);
+    let of_length = if is_long { transactions::LEVEL } else { 0 };
+    let of_store = KvStore::requires(command).map_or(0, |(_, level)| level);
+    of_length.max(of_store)
 }
 
 /// Whether a command changes the keys that say which records are deleted. Only a partition's leader does that for a

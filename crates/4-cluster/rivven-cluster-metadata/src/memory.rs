@@ -114,7 +114,7 @@ impl MemoryLimits {
         command: KvCommand,
         execute: impl FnOnce(&mut KvStore, KvCommand) -> KvResponse,
     ) -> KvResponse {
-        let before = needed(&kv.used(), map);
+        let before = needed(&kv.stored(), map);
         let is_near = |limit: &MemoryLimit| before.saturating_add(MAX_GROWTH_BYTES) > limit.capacity;
         let near = self.smallest().filter(|(_, limit)| is_near(limit));
         let Some((node, limit)) = near.filter(|_| client.is_some() || !is_coordination(&command)) else {
@@ -123,7 +123,7 @@ impl MemoryLimits {
         // The exact growth is known only afterwards. A clone costs little, but makes the next change copy its path.
         let unchanged = kv.clone();
         let response = execute(kv, command);
-        if needed(&kv.used(), map) <= before.max(limit.capacity) {
+        if needed(&kv.stored(), map) <= before.max(limit.capacity) {
             return response;
         }
         *kv = unchanged;

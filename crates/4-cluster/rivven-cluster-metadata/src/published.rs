@@ -6,7 +6,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use rivven_kv::KvUse;
+use rivven_kv::{KvStore, KvUse};
 use rivven_partition::{Node, PartitionState};
 use rivven_transport::{LocalIdentity, identity::ApiSecretHash, join::TokenBook};
 use rivven_types::internal::lock;
@@ -27,6 +27,8 @@ pub struct Published {
     certificates: watch::Sender<Arc<CertificateRegistry>>,
     /// Size of the key-value store.
     kv_use: Mutex<KvUse>,
+    /// Like `kv_use`, with the leases that count against no quota.
+    kv_stored: Mutex<KvUse>,
     api_tokens: watch::Sender<Arc<ApiTokenRegistry>>,
     join_tokens: watch::Sender<Arc<TokenBook>>,
     memory: watch::Sender<Arc<MemoryLimits>>,
@@ -49,6 +51,7 @@ impl Published {
             generation: watch::Sender::new(0),
             certificates: watch::Sender::default(),
             kv_use: Mutex::default(),
+            kv_stored: Mutex::default(),
             api_tokens: watch::Sender::default(),
             join_tokens: watch::Sender::default(),
             memory: watch::Sender::default(),
@@ -71,8 +74,9 @@ impl Published {
         publish(&self.certificates, certificates);
     }
 
-    pub(crate) fn publish_kv_use(&self, used: KvUse) {
-        *lock(&self.kv_use) = used;
+    pub(crate) fn publish_kv_use(&self, store: &KvStore) {
+        *lock(&self.kv_use) = store.used();
+        *lock(&self.kv_stored) = store.stored();
     }
 
     /// Resources that the keys use.
@@ -82,8 +86,8 @@ impl Published {
 
     /// Estimate of the memory for one copy of the state, in bytes.
     pub fn memory_needed(&self) -> u64 {
-        let used = self.kv_use();
-        self.read(|state| memory::needed(&used, state.map()))
+        let stored = *lock(&self.kv_stored);
+        self.read(|state| memory::needed(&stored, state.map()))
     }
 
     pub(crate) fn publish_join_tokens(&self, tokens: &Arc<TokenBook>) {

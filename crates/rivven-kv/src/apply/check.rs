@@ -73,7 +73,7 @@ fn check_put(key: &str, value: &Bytes, lifetime: Lifetime) -> Result<(), Refusal
     check_value(value)?;
     match lifetime {
         Lifetime::Ttl(ttl_ms) => check_ttl(ttl_ms),
-        Lifetime::Unlimited | Lifetime::Lease(_) => Ok(()),
+        Lifetime::Unlimited | Lifetime::Lease(_) | Lifetime::Keep => Ok(()),
     }
 }
 

@@ -26,6 +26,8 @@ pub(super) struct Writer<'a> {
     store: &'a mut KvStore,
     revision: u64,
     changed: Changed,
+    /// Key leases that have lost their key. They end with the revision, unless a later put has named them again.
+    vacated: Vec<LeaseId>,
     deletable: usize,
     readable: usize,
 }
@@ -77,8 +79,21 @@ impl<'a> Writer<'a> {
             store,
             revision,
             changed: Changed::default(),
+            vacated: Vec::new(),
             deletable: MAX_DELETED_KEYS,
             readable: MAX_TXN_READ_BYTES,
+        }
+    }
+
+    /// Deletes the keys of leases that have expired by `now_ms`, and stops after about `limit` keys.
+    pub(super) fn expire(&mut self, now_ms: u64, limit: usize) {
+        let urgent_first = self.store.separates_key_leases;
+        self.deletable = limit;
+        while self.deletable > 0
+            && let Some(lease) = self.store.leases.next_expired(now_ms, urgent_first)
+            && self.store.end_lease(lease).is_some()
+        {
+            self.delete_leased(lease);
         }
     }
 
@@ -88,8 +103,14 @@ impl<'a> Writer<'a> {
             store,
             revision,
             changed,
+            vacated,
             ..
         } = self;
+        for lease in vacated {
+            if store.leases.is_unused(lease) {
+                store.end_lease(lease);
+            }
+        }
         for change in changed.by_key() {
             store.revision = revision;
             store.history.record(change);
@@ -109,9 +130,10 @@ impl<'a> Writer<'a> {
             Lifetime::Unlimited => None,
             Lifetime::Lease(lease) => Some(lease),
             Lifetime::Ttl(ttl_ms) => {
-                let owner = self.store.owners.granted();
+                let owner = self.store.owners.granted(true);
                 Some(self.store.leases.grant(ttl_ms, true, owner))
             }
+            Lifetime::Keep => self.store.get(key).and_then(|entry| entry.lease),
         };
         let revision = self.revision;
         let owners = &mut self.store.owners;
@@ -137,9 +159,12 @@ impl<'a> Writer<'a> {
         });
         let previous = previous.map(|slot| slot.entry);
         let replaced = previous.as_ref().map(|entry| entry.mod_revision);
-        self.detach_lease(&key, previous.as_deref());
-        if let Some(lease) = lease {
-            self.store.leases.attach(lease, &key);
+        let earlier = previous.as_ref().and_then(|entry| entry.lease);
+        if earlier != lease {
+            self.detach_lease(&key, earlier);
+            if let Some(lease) = lease {
+                self.store.leases.attach(lease, &key);
+            }
         }
         self.changed.push(Change {
             at: revision,
@@ -157,7 +182,7 @@ impl<'a> Writer<'a> {
         self.store.owners.removed(owner, bytes);
         let previous = slot.entry;
         let replaced = previous.mod_revision;
-        self.detach_lease(&key, Some(&previous));
+        self.detach_lease(&key, previous.lease);
         self.changed.push(Change {
             at: self.revision,
             key,
@@ -193,18 +218,6 @@ impl<'a> Writer<'a> {
         }
         self.deletable = self.deletable.saturating_sub(keys.len());
         u32::try_from(keys.len()).unwrap_or(u32::MAX)
-    }
-
-    /// Whether further leases may expire in this revision.
-    pub(super) const fn may_delete(&self) -> bool {
-        self.deletable > 0
-    }
-
-    /// Removes and returns an expired lease.
-    pub(super) fn pop_lease(&mut self, now_ms: u64) -> Option<LeaseId> {
-        let (id, lease) = self.store.leases.pop(now_ms)?;
-        self.store.owners.ended(lease.owner);
-        Some(id)
     }
 
     /// Executes one operation of a transaction.
@@ -243,11 +256,11 @@ impl<'a> Writer<'a> {
     }
 
     /// Detaches a key from its previous lease.
-    fn detach_lease(&mut self, key: &Arc<str>, previous: Option<&KvEntry>) {
-        if let Some(lease) = previous.and_then(|entry| entry.lease)
-            && let Some(ended) = self.store.leases.detach(lease, key)
+    fn detach_lease(&mut self, key: &Arc<str>, lease: Option<LeaseId>) {
+        if let Some(lease) = lease
+            && self.store.leases.detach(lease, key)
         {
-            self.store.owners.ended(ended.owner);
+            self.vacated.push(lease);
         }
     }
 }
@@ -257,29 +270,38 @@ fn counted(key: &str, slot: &Slot) -> (OwnerId, u64) {
     (slot.owner, key_bytes(key, &slot.entry.value))
 }
 
-/// Checks that the leases for all these lifetimes exist and stay within their limits, taken together.
-pub(super) fn check_lifetimes(
+/// Checks that the leases for all these puts exist and stay within their limits, taken together.
+pub(super) fn check_lifetimes<'a>(
     store: &KvStore,
-    lifetimes: impl IntoIterator<Item = Lifetime>,
+    puts: impl IntoIterator<Item = (&'a str, Lifetime)>,
 ) -> Result<(), Refusal> {
+    let is_separate = store.separates_key_leases;
     let mut granted = 0;
     let mut attached: BTreeMap<LeaseId, usize> = BTreeMap::new();
-    for lifetime in lifetimes {
+    for (key, lifetime) in puts {
+        let has = |id| store.get(key).is_some_and(|entry| entry.lease == Some(id));
         match lifetime {
-            Lifetime::Unlimited => {}
-            Lifetime::Lease(id) => {
-                let found = store.leases.get(id).filter(|(lease, _)| !lease.of_key);
-                let (lease, _) = found.ok_or_else(|| lease::not_found(id))?;
-                let keys = attached.entry(id).or_insert(lease.keys);
-                *keys += 1;
-                if *keys > MAX_LEASE_KEYS {
-                    return Err(lease::full(id));
-                }
-            }
+            Lifetime::Unlimited | Lifetime::Keep => {}
+            Lifetime::Ttl(_) if is_separate => {}
             Lifetime::Ttl(_) => {
                 granted += 1;
                 if store.leases.len() + granted > MAX_LEASES {
                     return Err(lease::too_many());
+                }
+            }
+            Lifetime::Lease(id) if is_separate && has(id) => {}
+            Lifetime::Lease(id) => {
+                let (lease, _) = store.leases.get(id).ok_or_else(|| lease::not_found(id))?;
+                if lease.of_key {
+                    return Err(match is_separate {
+                        true => lease::not_shared(id),
+                        false => lease::not_granted(id),
+                    });
+                }
+                let keys = attached.entry(id).or_insert(lease.keys);
+                *keys += 1;
+                if *keys > MAX_LEASE_KEYS {
+                    return Err(lease::full(id));
                 }
             }
         }

@@ -2,32 +2,19 @@
 
 use rivven_types::codes;
 
-use crate::{KvCommand, KvOp, KvQuotas, KvResponse, KvStore, LeaseId, Lifetime, Refusal};
+use crate::{KvCommand, KvQuotas, KvResponse, KvStore, LeaseId, Lifetime, Refusal};
 
 impl KvCommand {
     /// Leases that must exist before the command, and that it uses.
     fn leases(&self) -> Vec<LeaseId> {
-        let attached = |lifetime: &Lifetime| match lifetime {
-            Lifetime::Lease(lease) => Some(*lease),
-            Lifetime::Unlimited | Lifetime::Ttl(_) => None,
-        };
-        match self {
-            Self::Put { lifetime, .. } | Self::Cas { lifetime, .. } => {
-                attached(lifetime).into_iter().collect()
-            }
-            Self::Txn(txn) => {
-                let puts = txn.then.iter().chain(&txn.otherwise).filter_map(|op| match op {
-                    KvOp::Put { lifetime, .. } => attached(lifetime),
-                    KvOp::Delete { .. } | KvOp::DeleteRange { .. } | KvOp::Range { .. } => None,
-                });
-                puts.collect()
-            }
-            Self::RenewLease { lease } | Self::RevokeLease { lease } => vec![*lease],
-            Self::Delete { .. }
-            | Self::DeleteRange { .. }
-            | Self::GrantLease { .. }
-            | Self::Compact { .. } => Vec::new(),
+        if let Self::RenewLease { lease } | Self::RevokeLease { lease } = self {
+            return vec![*lease];
         }
+        let attached = |lifetime| match lifetime {
+            Lifetime::Lease(lease) => Some(lease),
+            Lifetime::Unlimited | Lifetime::Ttl(_) | Lifetime::Keep => None,
+        };
+        self.lifetimes().filter_map(attached).collect()
     }
 }
 

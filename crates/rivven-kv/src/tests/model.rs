@@ -118,7 +118,7 @@ impl Model {
     fn usable(&self, lifetime: Lifetime) -> bool {
         match lifetime {
             Lifetime::Lease(id) => self.leases.get(&id.0).is_some_and(|lease| !lease.of_key),
-            Lifetime::Unlimited | Lifetime::Ttl(_) => true,
+            Lifetime::Unlimited | Lifetime::Ttl(_) | Lifetime::Keep => true,
         }
     }
 
@@ -139,6 +139,7 @@ impl Model {
             Lifetime::Unlimited => None,
             Lifetime::Lease(id) => Some(id),
             Lifetime::Ttl(ttl_ms) => Some(self.grant(ttl_ms, true)),
+            Lifetime::Keep => map.get(key).and_then(|old| old.lease),
         };
         let old = map.get(key);
         let again = old.is_some_and(|old| old.mod_revision == revision);

@@ -44,8 +44,13 @@ codes! {
         "the command has more than one transaction" => "propose each by itself",
     }
     LEASE_NOT_FOUND = "lease-not-found", NotFound {
-        "the lease does not exist, or belongs to a single key"
-            => "it has ended or was revoked: grant a new one",
+        "the lease does not exist" => "it has ended or was revoked: grant a new one",
+        "the lease belongs to a single key, and [feature level 10](operating/feature-levels.md) is not \
+         finalised"
+            => "grant a lease, which keys can share",
+    }
+    LEASE_NOT_SHARED = "lease-not-shared", Conflict {
+        "the lease is the time to live of another key" => "grant a lease, which keys can share",
     }
     LEASE_NOT_OWNED = "lease-not-owned", Denied {
         "the lease belongs to another client, and this one may use [certain \
@@ -197,6 +202,9 @@ codes! {
         "the name of a lock, an election or a singleton is not 1 to 200 ASCII letters, digits and \
          characters of `.-_:/@+`"
             => "choose another name",
+    }
+    INVALID_LOCK_COUNT = "invalid-lock-count", Usage {
+        "a counted lock allows no holder" => "allow 1 or more",
     }
     LOCK_HELD = "lock-held", Conflict {
         "the lock did not become free in time. The time limit is `--wait` for `rivven-node lock` and \
