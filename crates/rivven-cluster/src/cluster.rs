@@ -159,6 +159,14 @@ impl Cluster {
         self.0.router.lifecycle()
     }
 
+    /// Waits until this node begins to shut down. A task of your program should then come to its end.
+    ///
+    /// The future does not keep the node running, and can be passed to a server for its graceful shutdown.
+    pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        let lifecycle = self.lifecycle();
+        async move { lifecycle.stopping().await }
+    }
+
     /// Calls method `M` of node `to`, over the cluster's mutual TLS.
     ///
     /// Cancel safety: dropping the future cancels the call; the node may have acted.

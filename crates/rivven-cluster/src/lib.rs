@@ -179,13 +179,13 @@ pub mod membership {
 
 /// Sections and errors of [`ClusterConfig`].
 pub mod configuration {
-    #[doc(hidden)]
-    pub use rivven_cluster_config::check_expanded;
     pub use rivven_cluster_config::{
         AdminSection, AnonymousAccess, AuditSection, AuditTarget, BackupSection, ConfigError,
         ConfigErrorKind, GossipSection, IssuerSection, PartitioningSection, Profile, RaftSection,
         RecordsSection, Renewal, TlsSection,
     };
+    #[doc(hidden)]
+    pub use rivven_cluster_config::{Sections, check_expanded};
 }
 
 /// Start, drain, shutdown, upgrade and backup.

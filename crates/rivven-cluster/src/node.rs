@@ -50,6 +50,7 @@ use rivven_transport::{
     random_bytes,
 };
 use rivven_types::internal::lock;
+use tempfile::TempDir;
 use tokio::{sync::watch, time::timeout};
 
 /// Function that adds the first services to a node, before Raft starts.
@@ -91,6 +92,8 @@ pub(crate) struct LocalNode {
     pub(crate) hosted_states: Arc<OnceLock<Vec<String>>>,
     /// Result of the first shutdown.
     report: tokio::sync::Mutex<Option<ShutdownReport>>,
+    /// Directory of a cluster for development, which is removed with its last node. Dropped after all other fields.
+    pub(crate) dev_dir: OnceLock<Arc<TempDir>>,
 }
 
 impl LocalNode {
@@ -199,6 +202,7 @@ impl LocalNode {
             plane: Mutex::new(plane),
             hosted_states: Arc::default(),
             report: tokio::sync::Mutex::default(),
+            dev_dir: OnceLock::new(),
         };
         Ok((node, check))
     }
@@ -366,6 +370,31 @@ impl LocalNode {
         .boxed()
     }
 
+    /// Waits until a shutdown or a kill is complete.
+    pub(crate) async fn stopped(&self) {
+        // The wait cannot fail, because `self` keeps the sender alive.
+        let _ = self
+            .stage
+            .subscribe()
+            .wait_for(|stage| *stage == Stage::Stopped)
+            .await;
+        drop(self.report.lock().await);
+    }
+
+    /// Ends every task at once, without waiting.
+    pub(crate) fn abandon(&self) {
+        self.duties.end_lease();
+        self.context.lifecycle.stop();
+        self.context.services.clear();
+        if self.stage.send_replace(Stage::Stopped) == Stage::Stopped {
+            return;
+        }
+        self.tasks.abort();
+        // Everything else ends with the last reference, which the aborted tasks hold. Nothing here may need a runtime:
+        // it may have ended already, or be dropping the handle together with a task.
+        self.router.clear();
+    }
+
     pub(crate) fn drainer(&self) -> Drainer<'_> {
         Drainer::new(&self.raft, &self.context, &self.published, &self.peers)
     }
@@ -399,24 +428,15 @@ impl LocalNode {
     }
 }
 
-/// Ends every task at once, without waiting.
 impl Drop for LocalNode {
     fn drop(&mut self) {
-        self.duties.end_lease();
-        self.context.lifecycle.stop();
-        self.context.services.clear();
-        if *self.stage.borrow() == Stage::Stopped {
-            return;
+        if *self.stage.borrow() != Stage::Stopped {
+            tracing::warn!(
+                node_id = self.context.local.node,
+                "the last handle was dropped without a shutdown"
+            );
         }
-        tracing::warn!(
-            node_id = self.context.local.node,
-            "the last handle was dropped without a shutdown"
-        );
-        self.stage.send_replace(Stage::Stopped);
-        self.tasks.abort();
-        // Everything else ends with the last reference, which the aborted tasks hold. Nothing here may need a runtime:
-        // it may have ended already, or be dropping the handle together with a task.
-        self.router.clear();
+        self.abandon();
     }
 }
 

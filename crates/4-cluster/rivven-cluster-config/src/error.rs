@@ -58,6 +58,8 @@ struct Diagnostic {
     message: String,
     origin: Origin,
     help: Vec<String>,
+    /// Whether the value may be a secret, so that only its position is shown.
+    is_private: bool,
 }
 
 impl ConfigError {
@@ -67,6 +69,7 @@ impl ConfigError {
             message: message.into(),
             origin,
             help: Vec::new(),
+            is_private: false,
         }))
     }
 
@@ -78,6 +81,12 @@ impl ConfigError {
 
     pub(super) fn help(mut self, help: impl Into<String>) -> Self {
         self.0.help.push(help.into());
+        self
+    }
+
+    /// Shows the position without the line of the file, or the value of the variable.
+    pub(super) fn private(mut self) -> Self {
+        self.0.is_private = true;
         self
     }
 
@@ -110,6 +119,7 @@ impl Explain for ConfigError {
             message,
             origin,
             help,
+            ..
         } = &*self.0;
         let source = match origin {
             Origin::Unknown => String::new(),
@@ -138,12 +148,17 @@ impl fmt::Display for ConfigError {
             message,
             origin,
             help,
+            is_private,
             ..
         } = &*self.0;
         write!(f, "{message} ({})", self.code())?;
         let mut gutter = 1;
         match origin {
             Origin::Unknown => {}
+            Origin::File {
+                file, line, column, ..
+            } if *is_private => write!(f, "\n --> {}:{line}:{column}", file.name)?,
+            Origin::Variable { name, .. } if *is_private => write!(f, "\n --> environment variable {name}")?,
             Origin::File {
                 file,
                 line,

@@ -11,6 +11,7 @@ mod error;
 mod load;
 mod reference;
 mod schema;
+mod sections;
 pub mod settings;
 mod shareable;
 #[cfg(test)]
@@ -23,6 +24,7 @@ pub use check::paths::check_expanded;
 pub use error::{ConfigError, ConfigErrorKind};
 pub use reference::{SettingRow, settings_reference};
 pub use schema::Agreement;
+pub use sections::Sections;
 pub use settings::{
     AdminSection, ClusterConfig, GossipSection, IssuerSection, PartitioningSection, Profile, RaftSection,
     Renewal, TlsSection,

@@ -39,19 +39,7 @@ impl ClusterConfig {
     /// neither UTF-8 nor UTF-16 with a byte-order mark.
     pub fn from_yaml_file(path: impl AsRef<Path>) -> Result<Self, ConfigError> {
         let path = path.as_ref();
-        let unreadable = |cause: &dyn std::fmt::Display| ConfigError::unreadable(path, cause);
-        let file = fs::File::open(path).map_err(|error| unreadable(&error))?;
-        let mut bytes = Vec::new();
-        file.take(MAX_CONFIG_BYTES + 1)
-            .read_to_end(&mut bytes)
-            .map_err(|error| unreadable(&error))?;
-        if bytes.len() as u64 > MAX_CONFIG_BYTES {
-            return Err(unreadable(&format_args!(
-                "it is longer than {MAX_CONFIG_BYTES} bytes"
-            )));
-        }
-        let text = document::decode(&bytes).map_err(|cause| unreadable(&cause))?;
-        Self::from_yaml_str(&text, &path.display().to_string())
+        Self::from_yaml_str(&read_text(path)?, &path.display().to_string())
     }
 
     /// Overrides settings with environment variables, such as `RIVVEN_CLUSTER__RAFT__ELECTION_TIMEOUT_MIN_MS=150`.
@@ -115,7 +103,7 @@ impl ClusterConfig {
         CheckedConfig::of(self).map(drop)
     }
 
-    fn overlay(&mut self, document: Document) -> Result<(), ConfigError> {
+    pub(crate) fn overlay(&mut self, document: Document) -> Result<(), ConfigError> {
         let mut changed = self.clone();
         let mut reader = Reader::new(document, std::mem::take(&mut changed.origins));
         schema::root(&mut reader, &mut changed)?;
@@ -123,4 +111,20 @@ impl ClusterConfig {
         *self = changed;
         Ok(())
     }
+}
+
+/// Reads and decodes the configuration file at `path`.
+pub(crate) fn read_text(path: &Path) -> Result<String, ConfigError> {
+    let unreadable = |cause: &dyn std::fmt::Display| ConfigError::unreadable(path, cause);
+    let file = fs::File::open(path).map_err(|error| unreadable(&error))?;
+    let mut bytes = Vec::new();
+    file.take(MAX_CONFIG_BYTES + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| unreadable(&error))?;
+    if bytes.len() as u64 > MAX_CONFIG_BYTES {
+        return Err(unreadable(&format_args!(
+            "it is longer than {MAX_CONFIG_BYTES} bytes"
+        )));
+    }
+    document::decode(&bytes).map_err(|cause| unreadable(&cause))
 }

@@ -19,7 +19,11 @@ pub struct ClusterBuilder<D = MetadataOnly> {
     config: ClusterConfig,
     plane: D,
     services: Vec<Arc<dyn Service>>,
+    register: Option<Register>,
 }
+
+/// Function that registers a program's handlers and jobs, before its node takes part in the cluster.
+type Register = Box<dyn FnOnce(&Cluster) -> Result<(), StartError> + Send + Sync>;
 
 impl From<&ServiceNode> for WeakCluster {
     #[expect(
@@ -54,6 +58,7 @@ impl Cluster {
             config,
             plane: MetadataOnly,
             services: Vec::new(),
+            register: None,
         }
     }
 
@@ -100,17 +105,25 @@ impl Cluster {
 impl<D: DataPlane> ClusterBuilder<D> {
     /// Lets `plane` manage the data of the partition replicas, as [`Cluster::start_with`] does.
     pub fn data_plane<P: DataPlane>(self, plane: P) -> ClusterBuilder<P> {
-        let Self { config, services, .. } = self;
         ClusterBuilder {
-            config,
+            config: self.config,
             plane,
-            services,
+            services: self.services,
+            register: self.register,
         }
     }
 
     /// Starts the node with `service`, which is then in each of its backups. See [`Cluster::add_service`].
     pub fn service(mut self, service: Arc<dyn Service>) -> Self {
         self.services.push(service);
+        self
+    }
+
+    /// Calls `register` once the services have started, and before the node takes part in the cluster. Its error ends
+    /// the start.
+    #[doc(hidden)]
+    pub fn before_joining(mut self, register: Register) -> Self {
+        self.register = Some(register);
         self
     }
 
@@ -123,6 +136,7 @@ impl<D: DataPlane> ClusterBuilder<D> {
             config,
             plane,
             services,
+            register,
         } = self;
         let plane_kind = DataPlaneKind {
             holds_data: D::HOLDS_DATA,
@@ -133,11 +147,12 @@ impl<D: DataPlane> ClusterBuilder<D> {
         let erased = D::HOLDS_DATA.then(|| Arc::new(Erased(Arc::clone(&plane))) as Arc<dyn AnyPlane>);
         let add_services = Box::new(|node: &Arc<LocalNode>| {
             let parts = states::add_services(node)?;
-            Cluster(Arc::clone(node)).start_services(services)?;
+            let cluster = Cluster(Arc::clone(node));
+            cluster.start_services(services)?;
             if node.hosted_states.get().is_none() {
                 states::locator::serve(&parts);
             }
-            Ok(())
+            register.map_or(Ok(()), |register| register(&cluster))
         });
         let node = LocalNode::start(config, plane_kind, erased, add_services).await?;
         let cluster = Cluster(node);

@@ -56,6 +56,8 @@ struct State {
     next_number: u64,
     /// Name of each piece of running work, by its number.
     running: BTreeMap<u64, Cow<'static, str>>,
+    /// Work that a drain does not wait for. It moves to `running` when the node begins to shut down.
+    standing: BTreeMap<u64, Cow<'static, str>>,
 }
 
 impl Default for State {
@@ -66,6 +68,7 @@ impl Default for State {
             finish_time: FINISH_TIME,
             next_number: 0,
             running: BTreeMap::new(),
+            standing: BTreeMap::new(),
         }
     }
 }
@@ -87,6 +90,28 @@ impl Lifecycle {
     #[must_use]
     pub fn begin(&self, name: impl Into<Cow<'static, str>>) -> Option<Work> {
         self.admit(Intake::Everything, name.into())
+    }
+
+    /// Like [`Self::begin`], for work that lasts as long as the node: only a shutdown waits for it, and a drain does not.
+    #[doc(hidden)]
+    pub fn begin_standing(&self, name: &'static str) -> Work {
+        let mut number = 0;
+        self.0.state.send_modify(|state| {
+            number = state.next_number;
+            state.next_number += 1;
+            state.standing.insert(number, name.into());
+        });
+        Work {
+            lifecycle: self.clone(),
+            number,
+        }
+    }
+
+    /// Waits until the node begins to shut down. A drain does not end the wait.
+    ///
+    /// Cancel safety: a dropped future has no effect.
+    pub async fn stopping(&self) {
+        self.wait_for(|state| state.is_stopping).await;
     }
 
     /// Whether the node takes new work: it is not drained, and does not shut down.
@@ -206,6 +231,7 @@ impl Drop for Work {
     fn drop(&mut self) {
         self.lifecycle.0.state.send_if_modified(|state| {
             state.running.remove(&self.number);
+            state.standing.remove(&self.number);
             // Nobody waits for the end of work while the node takes more.
             state.intake < Intake::Everything
         });
@@ -250,6 +276,7 @@ impl Lifecycle {
     pub fn stop(&self) {
         self.0.state.send_modify(|state| {
             state.is_stopping = true;
+            state.running.append(&mut state.standing);
             state.intake = state.intake.min(Intake::CallsOfNodes);
         });
     }

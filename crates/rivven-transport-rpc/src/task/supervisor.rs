@@ -21,7 +21,7 @@ use tracing::{Dispatch, dispatcher, subscriber::NoSubscriber};
 
 use super::logger::forward_to_program;
 
-/// A task without which a node cannot work has panicked, or has ended early. The node stops, and must be started again.
+/// A task without which a node cannot work has panicked, failed or ended early. The node stops, and must be started again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub struct TaskFailure {
@@ -29,14 +29,15 @@ pub struct TaskFailure {
     pub task: &'static str,
     /// Message of the panic, or `None` if the task has returned.
     pub panic: Option<String>,
+    /// Error that the task has returned, if any.
+    pub error: Option<String>,
 }
 
 explain! {
     impl TaskFailure -> &'static str {
-        Self { task, panic } => NODE_FAILED(
-            "the task `{task}` has {}",
-            panic.as_ref().map_or_else(|| "ended".to_owned(), |text| format!("panicked: {text}")),
-        ),
+        Self { task, panic: Some(text), .. } => NODE_FAILED("the task `{task}` has panicked: {text}"),
+        Self { task, error: Some(text), .. } => NODE_FAILED("the task `{task}` has failed: {text}"),
+        Self { task, .. } => NODE_FAILED("the task `{task}` has ended"),
     }
 }
 
@@ -108,10 +109,27 @@ impl Supervisor {
         named.for_each(|(_, planted)| planted.abort());
     }
 
+    /// Records that the essential task `task` has returned `error`.
+    pub fn report_error(&self, task: &'static str, error: String) {
+        self.record(TaskFailure {
+            task,
+            panic: None,
+            error: Some(error),
+        });
+    }
+
     pub(super) fn report(&self, task: &'static str, panic: Option<String>) {
+        self.record(TaskFailure {
+            task,
+            panic,
+            error: None,
+        });
+    }
+
+    fn record(&self, failure: TaskFailure) {
         self.0.failure.send_if_modified(|first| {
             let is_first = first.is_none();
-            first.get_or_insert(TaskFailure { task, panic });
+            first.get_or_insert(failure);
             is_first
         });
     }

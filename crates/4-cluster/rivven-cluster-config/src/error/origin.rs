@@ -1,6 +1,6 @@
 //! [`Origin`]: source of a setting, shown in errors about it.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use serde_saphyr::Location;
 
@@ -43,10 +43,17 @@ impl Origin {
     }
 }
 
-#[derive(Debug, PartialEq)]
+#[derive(PartialEq)]
 pub(crate) struct File {
     pub(crate) name: String,
     pub(crate) text: String,
+}
+
+/// Leaves out the text, which may hold the secrets of a program's section.
+impl fmt::Debug for File {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("File").field(&self.name).finish()
+    }
 }
 
 impl File {

@@ -147,22 +147,28 @@ impl Frame {
                 "a mapping with the key `cluster`",
             ));
         }
-        let within = if self.path.is_empty() {
-            "at the top of the file".to_owned()
-        } else {
-            format!("in `{}`", self.path)
-        };
-        let message = format!("unknown key `{}` {within}", entry.key);
-        let error = ConfigError::new(ConfigErrorKind::UnknownKey, entry.origin.clone(), message);
-        Err(match suggestion(&entry.key, &self.known) {
-            Some(help) => error.help(help),
-            None => error,
-        }
-        .help(format!("known keys here: {}", self.known.join(", "))))
+        let help = suggestion(&entry.key, &self.known);
+        Err(unknown_key(entry, &self.path, &self.known, help))
     }
 }
 
-fn duplicate(first: &Entry, second: &Entry) -> ConfigError {
+/// Error for `entry` of the mapping at `path`, which has only the keys `known`.
+pub(crate) fn unknown_key(entry: &Entry, path: &str, known: &[&str], help: Option<String>) -> ConfigError {
+    let within = if path.is_empty() {
+        "at the top of the file".to_owned()
+    } else {
+        format!("in `{path}`")
+    };
+    let message = format!("unknown key `{}` {within}", entry.key);
+    let error = ConfigError::new(ConfigErrorKind::UnknownKey, entry.origin.clone(), message);
+    match help {
+        Some(help) => error.help(help),
+        None => error,
+    }
+    .help(format!("known keys here: {}", known.join(", ")))
+}
+
+pub(crate) fn duplicate(first: &Entry, second: &Entry) -> ConfigError {
     let message = format!("`{}` is given twice", first.key);
     let error = ConfigError::new(ConfigErrorKind::DuplicateKey, second.origin.clone(), message);
     match &first.origin {
@@ -210,19 +216,25 @@ fn wrong_type(path: &str, node: &Node, expected: &str) -> ConfigError {
     ConfigError::new(ConfigErrorKind::WrongType, node.origin.clone(), message)
 }
 
-/// Suggests the known key that was probably meant: a similar spelling here, or the same name in another section.
-fn suggestion(key: &str, known: &[&'static str]) -> Option<String> {
-    // `nodeID`, `node-id` and `node_id` count as the same spelling.
-    let plain = |name: &str| name.replace(['_', '-'], "").to_lowercase();
-    let nearest = known
+/// Spelling of a key in which `nodeID`, `node-id` and `node_id` are the same.
+pub(crate) fn plain(key: &str) -> String {
+    key.replace(['_', '-'], "").to_lowercase()
+}
+
+/// Suggests the key among `known` whose spelling is similar to that of `key`.
+pub(crate) fn similar(key: &str, known: &[&str]) -> Option<String> {
+    let (distance, name) = known
         .iter()
         .map(|name| (strsim::damerau_levenshtein(&plain(key), &plain(name)), name))
-        .min();
+        .min()?;
     // At most a third of the letters may differ.
-    if let Some((distance, name)) = nearest
-        && distance <= (key.len() / 3).max(1)
-    {
-        return Some(format!("did you mean `{name}`?"));
+    (distance <= (key.len() / 3).max(1)).then(|| format!("did you mean `{name}`?"))
+}
+
+/// Suggests the known key that was probably meant: a similar spelling here, or the same name in another section.
+pub(crate) fn suggestion(key: &str, known: &[&str]) -> Option<String> {
+    if let Some(help) = similar(key, known) {
+        return Some(help);
     }
     // Some files use the whole path as one key: `raft.peers`.
     let keys: Vec<&str> = key.split('.').collect();

@@ -18,11 +18,13 @@ pub(crate) struct Document {
 }
 
 /// Value and its source position.
+#[derive(Clone)]
 pub(crate) struct Node {
     pub(crate) origin: Origin,
     pub(crate) content: Content,
 }
 
+#[derive(Clone)]
 pub(crate) enum Content {
     Null,
     Bool(bool),
@@ -36,6 +38,7 @@ pub(crate) enum Content {
 }
 
 /// Entry of a mapping: key, position of the key, value.
+#[derive(Clone)]
 pub(crate) struct Entry {
     pub(crate) key: String,
     pub(crate) origin: Origin,
@@ -176,7 +179,7 @@ impl Content {
 }
 
 /// Items of a comma-separated list; `open` and `close` may enclose it.
-pub(super) fn items(text: &str, open: char, close: char) -> impl Iterator<Item = &str> {
+pub(crate) fn items(text: &str, open: char, close: char) -> impl Iterator<Item = &str> {
     let text = text.trim();
     let inner = text.strip_prefix(open).and_then(|text| text.strip_suffix(close));
     let items = inner.unwrap_or(text).split(',').map(str::trim);
@@ -184,7 +187,7 @@ pub(super) fn items(text: &str, open: char, close: char) -> impl Iterator<Item =
 }
 
 /// Strips white space and one pair of quotes, which env files may leave in values.
-pub(super) fn unquoted(text: &str) -> &str {
+pub(crate) fn unquoted(text: &str) -> &str {
     let text = text.trim();
     let inner = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote);
     match inner('"').or_else(|| inner('\'')) {

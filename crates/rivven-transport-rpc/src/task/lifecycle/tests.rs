@@ -52,3 +52,17 @@ async fn work_that_is_cut_is_told_and_named_once() {
     assert_eq!(cut, ["mail (2 times)", "report"]);
     assert!(lifecycle.finish(FINISH_TIME).await.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn standing_work_holds_up_a_shutdown_but_no_drain() {
+    let lifecycle = Lifecycle::default();
+    let _server = lifecycle.begin_standing("server");
+    drop(lifecycle.begin_standing("ended"));
+    lifecycle.refuse_work();
+    assert!(lifecycle.unfinished(lifecycle.mark()).is_empty());
+    assert!(timeout(FINISH_TIME, lifecycle.stopping()).await.is_err());
+
+    lifecycle.stop();
+    lifecycle.stopping().await;
+    assert_eq!(lifecycle.finish(FINISH_TIME).await, ["server"]);
+}
