@@ -431,7 +431,9 @@ impl Kv {
             id: self.id,
         };
         let ttl_of_keys = ttl::of_keys(&command);
-        match self.backend.propose(Op::Kv(command), options).await? {
+        let keeps_expiry = command.keeps_expiry();
+        let proposed = self.backend.propose(Op::Kv(command), options).await;
+        match proposed.map_err(|error| ttl::explain(keeps_expiry, error))? {
             OpResponse::Kv(KvResponse::Refused(refusal)) => Err(WriteError::Refused(refusal)),
             OpResponse::Kv(response) => {
                 if let Some(ttl) = ttl_of_keys.or_else(|| ttl::of_lease(&response)) {

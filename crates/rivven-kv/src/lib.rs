@@ -43,7 +43,10 @@ pub use store::KvStore;
 pub mod internal {
     pub use crate::{
         apply::check::check_txn_entries,
-        query::predecessor::{Predecessor, PredecessorQuery},
+        query::{
+            predecessor::{Predecessor, PredecessorQuery},
+            turn::{HolderLimit, Turn},
+        },
         store::defragment::Defragmenter,
     };
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod key_use;
 pub(super) mod predecessor;
+pub(super) mod turn;
 
 use rivven_types::{codes, internal::encoding};
 use serde::{Deserialize, Serialize};

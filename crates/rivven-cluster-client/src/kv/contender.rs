@@ -1,8 +1,8 @@
 //! [`Queue`] of the contenders for a lock or an election, and [`Contender`], one place in it.
 //!
 //! Each contender creates a key under the prefix of the queue, with a lease of its own. The key with the lowest
-//! creation revision is first and holds the lock. The others wait, each for the deletion of the key before its own, so
-//! that a release wakes one contender. This is the recipe of etcd's package `concurrency`.
+//! creation revision is first and holds the lock. This is the recipe of etcd's package `concurrency`. [`Turn`] decides
+//! whether a later contender holds beside it, and which keys a waiting one watches.
 
 use std::{
     sync::{
@@ -13,12 +13,15 @@ use std::{
 };
 
 use bytes::Bytes;
-use rivven_kv::{KeyRange, KvCompare, KvEntry, KvOp, KvOpResult, KvTxn, LeaseId, Lifetime};
+use rivven_kv::{
+    KeyRange, KvCompare, KvEntry, KvEvent, KvOp, KvOpResult, KvTxn, LeaseId, Lifetime,
+    internal::{HolderLimit, Predecessor, Turn},
+};
 use rivven_raft_client::{Consistency, KvUpdate, WatchFrom};
 use rivven_transport::{Outcome, TaskGroup, random_bytes};
 use tokio::{
     sync::oneshot,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
@@ -28,13 +31,17 @@ use super::{
     lock_error::{LockError, LockLost},
     queue_keys::{QueueKeys, QueueKind},
 };
-use crate::WriteError;
+use crate::{ReadError, WriteError};
 
 /// Default time to live of a contender's lease.
 const DEFAULT_TTL: Duration = Duration::from_secs(10);
 
 /// Delay before a failed read or watch of the queue, or a write with an unknown outcome, is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Time for each waiter ahead, after which a contender of a counted lock reads the queue without a signal. The signal
+/// is missing if its writer hangs, or if feature level 10 is not finalised.
+const RECHECK_PER_WAITER: Duration = Duration::from_secs(1);
 
 /// Receives the result of the release.
 type ReleaseReply = oneshot::Sender<Result<(), WriteError>>;
@@ -46,6 +53,8 @@ pub(super) struct Queue {
     kind: QueueKind,
     name: String,
     pub(super) ttl: Duration,
+    /// Limit of the contenders that join through this handle; `None` if the program has asked for 0 holders.
+    pub(super) limit: Option<HolderLimit>,
 }
 
 impl Queue {
@@ -58,6 +67,7 @@ impl Queue {
             kind,
             name,
             ttl: DEFAULT_TTL,
+            limit: Some(HolderLimit::EXCLUSIVE),
         }
     }
 
@@ -66,19 +76,17 @@ impl Queue {
         QueueKeys::new(self.kind, &self.name)
     }
 
-    pub(super) async fn is_empty(&self) -> Result<bool, LockError> {
-        let range = self.keys()?.range();
-        let listing = self.kv.range(&range, None, 1, Consistency::Linearizable);
-        Ok(listing.await?.entries.is_empty())
+    fn limit(&self) -> Result<HolderLimit, LockError> {
+        self.limit.ok_or(LockError::InvalidCount)
     }
 
-    /// Joins the queue, and waits until the contender is first.
+    /// Joins the queue, and waits until the contender holds.
     pub(super) async fn acquire(&self, value: Bytes) -> Result<Contender, LockError> {
         let is_waiting = Arc::new(AtomicBool::new(true));
         let contender = self.enter(value, Arc::clone(&is_waiting)).await?;
         if !contender.joined_first {
             tokio::select! {
-                () = contender.wait_until_first() => {}
+                () = contender.wait_for_turn() => {}
                 () = contender.lost() => {}
             }
         }
@@ -90,16 +98,30 @@ impl Queue {
         Ok(contender)
     }
 
-    /// Joins the end of the queue.
-    pub(super) async fn join(&self, value: Bytes) -> Result<Contender, LockError> {
-        self.enter(value, Arc::default()).await
+    /// Joins the queue only if the contender holds at once. Writes nothing if the queue has no room.
+    pub(super) async fn try_acquire(&self, value: Bytes) -> Result<Option<Contender>, LockError> {
+        let limit = self.limit()?;
+        let keys = self.keys()?;
+        let end = keys
+            .predecessor(&self.kv, u64::MAX, Consistency::Linearizable)
+            .await?;
+        if !matches!(end.turn, Turn::Hold { .. }) || !limit.has_room(end.ahead) {
+            return Ok(None);
+        }
+        let contender = self.enter(value, Arc::default()).await?;
+        if contender.joined_first || contender.holds_now().await? {
+            return Ok(Some(contender));
+        }
+        // Another contender was faster. The next call must not find the key of this one.
+        contender.release().await?;
+        Ok(None)
     }
 
-    /// Like [`Self::join`]. While `is_waiting` is set, no protected work can be running.
+    /// Joins the end of the queue. While `is_waiting` is set, no protected work can be running.
     async fn enter(&self, value: Bytes, is_waiting: Arc<AtomicBool>) -> Result<Contender, LockError> {
         let keys = self.keys()?;
         let id = u128::from_be_bytes(random_bytes()?);
-        let key = keys.key(id);
+        let key = format!("{}{}", keys.key(id), self.limit()?);
         let place = Place {
             kv: self.kv.clone(),
             name: self.name.clone(),
@@ -140,7 +162,7 @@ pub(super) struct Contender {
     /// Creation revision of the key.
     pub(super) token: u64,
     /// Whether the queue was empty.
-    pub(super) joined_first: bool,
+    joined_first: bool,
     held: Held,
     /// Dropping it releases the place as well.
     release: oneshot::Sender<ReleaseReply>,
@@ -174,59 +196,92 @@ impl Contender {
         released.await.unwrap_or_else(|_| Err(runtime_ended()))
     }
 
-    async fn wait_until_first(&self) {
+    async fn holds_now(&self) -> Result<bool, ReadError> {
+        let found = self.position(self.token).await?;
+        match found.turn {
+            Turn::Hold { must_signal } if found.is_present => {
+                self.begin_to_hold(must_signal);
+                Ok(true)
+            }
+            Turn::Hold { .. } | Turn::AfterRelease(_) | Turn::AfterWaiter { .. } | Turn::AfterAny => {
+                Ok(false)
+            }
+        }
+    }
+
+    async fn wait_for_turn(&self) {
         let mut seen = self.token;
         loop {
-            let deleted = match self.position(seen).await {
-                Some(Position::First) => return,
-                Some(Position::After { key, revision }) => self.deleted(key, revision + 1).await,
-                None => None,
+            // If the key is gone, the next renewal notices that too.
+            let Some(found) = self.position(seen).await.ok().filter(|found| found.is_present) else {
+                sleep(RETRY_DELAY).await;
+                continue;
             };
-            match deleted {
+            let changed = |keys| self.changed(keys, found.revision + 1);
+            let changed = match found.turn {
+                Turn::Hold { must_signal } => return self.begin_to_hold(must_signal),
+                Turn::AfterRelease(key) => changed(KeyRange::key(key)).await,
+                Turn::AfterAny => changed(self.keys.range()).await,
+                Turn::AfterWaiter { key, waiters } => {
+                    let recheck =
+                        RECHECK_PER_WAITER.saturating_mul(u32::try_from(waiters).unwrap_or(u32::MAX));
+                    let signal = timeout(recheck, changed(KeyRange::key(key)));
+                    signal.await.unwrap_or(Some(found.revision))
+                }
+            };
+            match changed {
                 Some(revision) => seen = revision,
                 None => sleep(RETRY_DELAY).await,
             }
         }
     }
 
-    /// Position at revision `seen` or later. `None` if the queue cannot be read, or does not contain this contender any
-    /// more, which the next renewal notices too.
-    async fn position(&self, seen: u64) -> Option<Position> {
-        let predecessor = |consistency| self.keys.predecessor(&self.kv, self.token, consistency);
-        // A node has applied what its watches deliver, so the read usually needs no quorum.
-        let mut found = predecessor(Consistency::Stale).await.ok()?;
-        if found.revision < seen {
-            found = predecessor(Consistency::Linearizable).await.ok()?;
+    /// Writes the key in the background if a later contender waits for that signal. After a failure, that contender
+    /// reads the queue by itself.
+    fn begin_to_hold(&self, must_signal: bool) {
+        if !must_signal {
+            return;
         }
-        let revision = found.revision;
-        let position = found
-            .key
-            .map_or(Position::First, |key| Position::After { key, revision });
-        found.is_present.then_some(position)
+        // Only locks are counted, and their keys have no value.
+        let put = KvOp::Put {
+            key: self.key.clone(),
+            value: Bytes::new(),
+            lifetime: Lifetime::Keep,
+        };
+        let signal = KvTxn::new().when(self.is_in_queue()).then(put);
+        let kv = self.kv.clone();
+        TaskGroup::current().spawn(async move {
+            let _ = kv.txn(signal).await;
+        });
     }
 
-    /// Waits until `key` is deleted, and returns the revision; `None` if the watch fails.
-    async fn deleted(&self, key: String, from: u64) -> Option<u64> {
-        let watch = self.kv.watch(KeyRange::key(key), WatchFrom::Revision(from));
-        let mut watch = watch.ok()?;
+    /// Position in the queue, at revision `seen` or later.
+    async fn position(&self, seen: u64) -> Result<Predecessor, ReadError> {
+        let predecessor = |consistency| self.keys.predecessor(&self.kv, self.token, consistency);
+        // A node has applied what its watches deliver, so the read usually needs no quorum.
+        let found = predecessor(Consistency::Stale).await?;
+        if found.revision >= seen {
+            return Ok(found);
+        }
+        predecessor(Consistency::Linearizable).await
+    }
+
+    /// Waits until the key of an earlier contender in `keys` is written or deleted, at revision `from` or later. Returns
+    /// that revision; `None` if the watch fails.
+    async fn changed(&self, keys: KeyRange, from: u64) -> Option<u64> {
+        let mut watch = self.kv.watch(keys, WatchFrom::Revision(from)).ok()?;
+        let is_ahead = |event: &&KvEvent| {
+            let previous = event.previous.as_ref();
+            previous.is_some_and(|entry| entry.create_revision < self.token)
+        };
         loop {
             if let KvUpdate::Changes { events } = watch.next().await.ok()?
-                && let Some(event) = events.iter().find(|event| event.entry.is_none())
+                && let Some(event) = events.iter().rfind(is_ahead)
             {
                 return Some(event.revision);
             }
         }
     }
-}
-
-/// Position of a contender in its queue.
-enum Position {
-    First,
-    /// Directly after `key`, as read at `revision`.
-    After {
-        key: String,
-        revision: u64,
-    },
 }
 
 /// Result of joining a queue.

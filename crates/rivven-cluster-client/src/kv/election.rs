@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use rivven_kv::KvEntry;
+use rivven_kv::{KvCompare, KvEntry};
 use rivven_raft_client::{KvUpdate, KvWatchError, WatchFrom};
 
 use super::{
@@ -139,6 +139,12 @@ impl ElectionGuard {
     #[must_use]
     pub fn time_left(&self) -> Duration {
         self.0.time_left()
+    }
+
+    /// Condition that is true as long as this program leads, as [`LockGuard::is_held`](crate::LockGuard::is_held).
+    #[must_use]
+    pub fn is_held(&self) -> KvCompare {
+        self.0.is_in_queue()
     }
 
     /// Waits until [`Self::check`] fails.

@@ -1,9 +1,9 @@
-//! [`Lock`]: mutual exclusion between programs, with fencing tokens.
+//! [`Lock`]: exclusive, shared and counted locks between programs, with fencing tokens.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use rivven_kv::KvCompare;
+use rivven_kv::{KvCompare, internal::HolderLimit};
 
 use super::{
     Kv,
@@ -13,8 +13,8 @@ use super::{
 };
 use crate::WriteError;
 
-/// Lock that one contender in the cluster holds at a time. From `Cluster::lock`,
-/// [`Client::lock`](crate::Client::lock) and [`Kv::lock`].
+/// Lock that one contender in the cluster holds at a time, unless it is [shared](Self::shared) or
+/// [counted](Self::counted). From `Cluster::lock`, [`Client::lock`](crate::Client::lock) and [`Kv::lock`].
 ///
 /// Contenders get the lock in the order in which they asked for it, wherever they run. Each has a key
 /// `rivven/locks/NAME@ID`, which expires if its program dies or is cut off. An `@` in the name is `%40` in the key.
@@ -67,6 +67,26 @@ impl Lock {
         self
     }
 
+    /// Holds the lock beside any number of other shared holders, but never beside an exclusive one.
+    ///
+    /// A shared contender waits behind every exclusive one that came before it, so readers starve no writer. So a
+    /// holder must not wait for the same lock again.
+    #[must_use]
+    pub const fn shared(mut self) -> Self {
+        self.0.limit = Some(HolderLimit::SHARED);
+        self
+    }
+
+    /// Holds the lock as one of at most `holders`: a semaphore. 1 is exclusive, and 0 fails when the lock is acquired.
+    ///
+    /// Contenders may name different counts, for example during a deploy. The lock never has more holders than any of
+    /// them allows.
+    #[must_use]
+    pub const fn counted(mut self, holders: u32) -> Self {
+        self.0.limit = HolderLimit::new(holders);
+        self
+    }
+
     /// Waits for the lock without a time limit.
     ///
     /// Cancel safety: a dropped future gives up its place among the waiting contenders.
@@ -77,21 +97,12 @@ impl Lock {
         Ok(LockGuard(self.0.acquire(Bytes::new()).await?))
     }
 
-    /// Acquires the lock if it is free, and returns `None` otherwise. Writes nothing while it is held.
+    /// Acquires the lock if that needs no wait, and returns `None` otherwise. Writes nothing while the lock has no room.
     ///
     /// # Errors
     /// [`LockError`].
     pub async fn try_lock(&self) -> Result<Option<LockGuard>, LockError> {
-        if !self.0.is_empty().await? {
-            return Ok(None);
-        }
-        let contender = self.0.join(Bytes::new()).await?;
-        if contender.joined_first {
-            return Ok(Some(LockGuard(contender)));
-        }
-        // Another contender was faster. The next call must not find the key of this one.
-        contender.release().await?;
-        Ok(None)
+        Ok(self.0.try_acquire(Bytes::new()).await?.map(LockGuard))
     }
 
     /// Same as [`Self::lock`], but returns `None` if the lock is not acquired within `limit`.
@@ -118,6 +129,8 @@ pub struct LockGuard(Contender);
 
 impl LockGuard {
     /// Fencing token: higher than that of every earlier holder, also after a restore from a backup.
+    ///
+    /// Holders that share the lock have different tokens, in the order of their arrival.
     #[must_use]
     pub const fn token(&self) -> u64 {
         self.0.token
@@ -143,7 +156,7 @@ impl LockGuard {
     }
 
     /// Condition that is true as long as this guard holds the lock. Put it into a [`KvTxn`](crate::KvTxn), so that the
-    /// transaction writes nothing once another contender may have the lock.
+    /// transaction writes nothing once another contender may have taken its place.
     #[must_use]
     pub fn is_held(&self) -> KvCompare {
         self.0.is_in_queue()

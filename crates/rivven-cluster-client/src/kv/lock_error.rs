@@ -17,6 +17,8 @@ pub enum LockError {
         /// Fault of the name.
         found: String,
     },
+    /// The count of a [counted](super::Lock::counted) lock is 0. Correct it.
+    InvalidCount,
     /// The key of the contender could not be created. Refused with `ttl-out-of-range` if the time to live is not 1 s to
     /// 30 days.
     #[error(transparent)]
@@ -39,6 +41,8 @@ explain! {
                 "use 1 to {MAX_LOCK_NAME_BYTES} ASCII letters, digits, dots, hyphens, underscores, \
                  colons, slashes, `@` and `+`",
             ),
+        Self::InvalidCount => INVALID_LOCK_COUNT("the counted lock allows no holder")
+            remedy("allow 1 or more"),
         Self::Write(error) => from(error),
         Self::Read(error) => from(error),
         Self::Lost(lost) => from(lost),

@@ -50,7 +50,7 @@ impl QueueKeys {
         &self.prefix
     }
 
-    /// Key of the contender `id`.
+    /// Key of the exclusive contender `id`.
     pub fn key(&self, id: u128) -> String {
         format!("{}{id:032x}", self.prefix)
     }
@@ -59,7 +59,7 @@ impl QueueKeys {
         KeyRange::prefix(&self.prefix)
     }
 
-    /// Entry of the contender that holds the lock or leads.
+    /// Entry of the first contender, which holds the lock or leads.
     pub async fn first(&self, kv: &Kv) -> Result<Option<KvEntry>, ReadError> {
         let listing = kv
             .range(&self.range(), None, usize::MAX, Consistency::Linearizable)
@@ -68,7 +68,7 @@ impl QueueKeys {
         Ok(entries.min_by_key(|entry| entry.create_revision))
     }
 
-    /// Finds the contender before the one whose key has the creation revision `token`.
+    /// Finds the contender before the one whose key has the creation revision `token`, and decides its turn.
     pub async fn predecessor(
         &self,
         kv: &Kv,

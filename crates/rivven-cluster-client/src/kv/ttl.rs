@@ -1,16 +1,15 @@
-//! Time to live of the leases that a write creates or renews.
+//! Time to live of the leases that a write creates, renews or keeps.
 
 use std::time::Duration;
 
-use rivven_kv::{KvCommand, KvOp, KvResponse, Lifetime};
+use rivven_kv::{KvCommand, KvResponse, Lifetime, Refusal};
+use rivven_types::codes;
+
+use crate::WriteError;
 
 /// Shortest time to live that `command` gives to a key.
 pub(super) fn of_keys(command: &KvCommand) -> Option<Duration> {
-    match command {
-        KvCommand::Put { lifetime, .. } | KvCommand::Cas { lifetime, .. } => of_lifetime(*lifetime),
-        KvCommand::Txn(txn) => txn.then.iter().chain(&txn.otherwise).filter_map(of_op).min(),
-        _ => None,
-    }
+    command.lifetimes().filter_map(of_lifetime).min()
 }
 
 /// Time to live of the lease that was granted or renewed.
@@ -21,16 +20,38 @@ pub(super) const fn of_lease(response: &KvResponse) -> Option<Duration> {
     }
 }
 
-const fn of_op(op: &KvOp) -> Option<Duration> {
-    match op {
-        KvOp::Put { lifetime, .. } => of_lifetime(*lifetime),
-        _ => None,
+/// Names the cause and the remedy if a write that `keeps_expiry` is refused below feature level 10. A node of release
+/// 0.1.5 refuses it as malformed. Returns any other `error` unchanged.
+pub(super) fn explain(keeps_expiry: bool, error: WriteError) -> WriteError {
+    let causes = [codes::FEATURE_NOT_FINALIZED, codes::MALFORMED_REQUEST];
+    if !keeps_expiry || !causes.iter().any(|code| error.code() == *code) {
+        return error;
     }
+    let message = "keeping the expiry of a key needs level 10 of feature `rivven`; upgrade every member, then finalise \
+                   the level";
+    WriteError::Refused(Refusal::new(codes::FEATURE_NOT_FINALIZED, message))
 }
 
 const fn of_lifetime(lifetime: Lifetime) -> Option<Duration> {
     match lifetime {
         Lifetime::Ttl(ttl_ms) => Some(Duration::from_millis(ttl_ms)),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_that_cannot_decode_a_kept_expiry_is_a_missing_level() {
+        for (keeps_expiry, refused, explained) in [
+            (true, "malformed-request", "feature-not-finalized"),
+            (true, "key-quota", "key-quota"),
+            (false, "malformed-request", "malformed-request"),
+        ] {
+            let error = WriteError::Refused(Refusal::new(refused, ""));
+            assert_eq!(explain(keeps_expiry, error).code(), explained);
+        }
     }
 }

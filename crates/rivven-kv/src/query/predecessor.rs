@@ -1,8 +1,11 @@
 //! Query for the key of a range that was created last before another one, as a contender for a lock needs it.
 
+use std::cmp::Ordering;
+
 use rivven_types::{codes, internal::encoding};
 use serde::{Deserialize, Serialize};
 
+use super::turn::{HolderLimit, Turn};
 use crate::{KeyRange, KvEntry, KvStore, MAX_LEASES, Refusal};
 
 /// First byte of the encoded query. No [`KvQuery`](crate::KvQuery) begins with it, and that enum cannot grow.
@@ -26,6 +29,12 @@ pub struct Predecessor {
     pub is_present: bool,
     /// Key with the next lower creation revision.
     pub key: Option<String>,
+    /// Number of keys with a lower creation revision.
+    ///
+    /// The answer of release 0.1.5 ends before this field, so a client cannot decode it, and lists the keys instead.
+    pub ahead: usize,
+    /// Next step of the contender. One that is not present counts as shared.
+    pub turn: Turn,
 }
 
 impl PredecessorQuery {
@@ -43,7 +52,7 @@ impl PredecessorQuery {
     /// Searches `store`.
     ///
     /// # Errors
-    /// The range has more keys than there can be contenders. Commands would wait too long for the search.
+    /// The range has so many keys that commands would wait too long for the search.
     pub fn answer(&self, store: &KvStore) -> Result<Predecessor, Refusal> {
         let mut entries = store.range(&self.range);
         let found = self.search(store.revision(), entries.by_ref().take(MAX_LEASES));
@@ -60,18 +69,24 @@ impl PredecessorQuery {
         revision: u64,
         entries: impl Iterator<Item = (&'a str, &'a KvEntry)>,
     ) -> Predecessor {
-        let mut is_present = false;
-        let mut latest = None;
+        let mut own = None;
+        let mut has_follower = false;
+        let mut ahead = Vec::new();
         for (key, entry) in entries {
-            is_present |= entry.create_revision == self.created;
-            if entry.create_revision < self.created {
-                latest = latest.max(Some((entry.create_revision, key)));
+            match entry.create_revision.cmp(&self.created) {
+                Ordering::Less => ahead.push((entry.create_revision, key)),
+                Ordering::Equal => own = Some(HolderLimit::of_key(key)),
+                Ordering::Greater => has_follower = true,
             }
         }
+        ahead.sort_unstable();
+        let ahead: Vec<&str> = ahead.into_iter().map(|(_, key)| key).collect();
         Predecessor {
             revision,
-            is_present,
-            key: latest.map(|(_, key)| key.to_owned()),
+            is_present: own.is_some(),
+            key: ahead.last().map(|key| (*key).to_owned()),
+            ahead: ahead.len(),
+            turn: Turn::decide(&ahead, own.unwrap_or(HolderLimit::SHARED), has_follower),
         }
     }
 }
@@ -107,5 +122,20 @@ mod tests {
             );
             assert_eq!(KvStore::keys_of_query(&query).unwrap()[0].keys, range);
         }
+    }
+
+    #[test]
+    fn the_answer_begins_with_that_of_release_0_1_5() {
+        let mut store = KvStore::new();
+        for key in ["q@a+2", "q@b+2", "q@c+2"] {
+            store.execute(KvCommand::put(key, ""));
+        }
+        let range = KeyRange::prefix("q@");
+        let query = PredecessorQuery { range, created: 2 };
+        let released = b"\x03\x01\x01\x05q@a+2";
+        // One key ahead; the contender holds, and must signal.
+        let answer = [&released[..], b"\x01\x00\x01"].concat();
+        assert_eq!(store.answer(&query.encode()).unwrap(), answer);
+        assert!(encoding::from_bytes::<Predecessor>(released).is_err());
     }
 }
