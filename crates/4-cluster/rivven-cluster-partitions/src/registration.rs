@@ -6,8 +6,8 @@ use rivven_cluster_client::WriteError;
 use rivven_cluster_metadata::published::Published;
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{
-    AuditEntry, AuditOutcome, Problem, ProblemKind, context::Context, members::may_register,
-    raft_handle::RaftHandle,
+    AuditEntry, AuditOutcome, Problem, ProblemKind, bootstrap::await_first_level, context::Context,
+    members::may_register, raft_handle::RaftHandle,
 };
 use rivven_partition::{Applied, InSyncRule, NodeAddrs, PartitionCommand, PartitionError, Registration};
 use rivven_types::codes;
@@ -50,11 +50,16 @@ pub async fn run(
         published,
     };
     let mut failures = 0;
+    let mut has_awaited_level = false;
     loop {
         let status = node.status();
         if status.leader.is_some() && context.abandonment().is_none() {
             // Must precede readiness, so that a ready node names the leader through an election.
             peers.steady_leader(&status);
+            if !has_awaited_level {
+                await_first_level(&node, published).await;
+                has_awaited_level = true;
+            }
             if may_register(raft, context, published).await {
                 registrar.register(&plane, &mut failures).await;
             }

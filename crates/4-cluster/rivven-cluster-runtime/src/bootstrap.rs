@@ -7,7 +7,7 @@ mod starter;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use rivven_cluster_metadata::machine::ClusterState;
+use rivven_cluster_metadata::{machine::ClusterState, published::Published};
 use rivven_raft::{
     InitializeError, RaftNode,
     features::{FinalizeError, RIVVEN_FEATURE, RIVVEN_LEVEL},
@@ -44,6 +44,12 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Initial and maximum delay between rounds: doubles each round, and resets when there is news.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+
+/// Longest time for which the first nodes of a cluster wait for its feature level before they register.
+const FIRST_LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Interval at which they look at the level meanwhile.
+const FIRST_LEVEL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Time for which a certificate counts as new, including the hour by which it is backdated.
 const NEW_CERTIFICATE: Duration = Duration::from_hours(2);
@@ -119,6 +125,22 @@ async fn begin_with_newest_level(context: &Context, node: &RaftNode<ClusterState
             }
         }
         sleep(backoff.advance()).await;
+    }
+}
+
+/// Waits until a new cluster has the newest feature level, so that a ready node refuses nothing for lack of it.
+///
+/// A cluster is new until a node has registered. The wait has a limit, because a founder may be gone already, or may run
+/// an earlier release.
+pub async fn await_first_level(node: &RaftNode<ClusterState>, published: &Published) {
+    let newest = node.supported_features().get(RIVVEN_FEATURE).copied();
+    let deadline = Instant::now() + FIRST_LEVEL_TIMEOUT;
+    while Instant::now() < deadline && published.read(|state| state.map().nodes().next().is_none()) {
+        let finalized = node.finalized_features().await.get(RIVVEN_FEATURE).copied();
+        if finalized >= newest {
+            return;
+        }
+        sleep(FIRST_LEVEL_INTERVAL).await;
     }
 }
 
