@@ -53,11 +53,12 @@ mod records;
 mod ring;
 mod states;
 mod transfers;
+mod values;
 
 pub use self::{
     backups::*, calls::*, certificates::*, configuration::*, data_directory::*, datagrams::*, doctor::*,
     entities::*, founding::*, groups::*, http::*, keys::*, members::*, partitions::*, processes::*,
-    program::*, raft_log::*, records::*, ring::*, states::*, transfers::*,
+    program::*, raft_log::*, records::*, ring::*, states::*, transfers::*, values::*,
 };
 
 /// All subjects with their codes.
@@ -72,6 +73,7 @@ pub static SUBJECTS: &[Subject] = &[
     OF_FOUNDING,
     OF_DOCTOR,
     OF_KEYS,
+    OF_VALUES,
     OF_MEMBERS,
     OF_PARTITIONS,
     OF_RECORDS,
