@@ -8,8 +8,9 @@ use std::path::Path;
 
 use rivven_backup::{Archive, Progress, Selection};
 use rivven_cluster::{
-    Cluster, ClusterConfig, Consistency,
+    Cluster, ClusterConfig, Consistency, WriteError,
     identity::Authorities,
+    keys::Lifetime,
     lifecycle::BackupSeries,
     offline::{self, RestoreMode, Signer},
     raft::features::{RIVVEN_FEATURE, RIVVEN_LEVEL},
@@ -101,6 +102,9 @@ async fn keys_records_groups_states_and_shards_of_release_0_1_5_open_whole() {
             check_level_9(&node).await;
             check_events(&node).await;
             check(&node, TOKEN).await;
+            let kept = node.kv().put_for("kept", "v", Lifetime::Keep).await;
+            let code = kept.as_ref().err().map(WriteError::code);
+            assert_eq!(code, (!is_last).then_some("feature-not-finalized"));
             node.finalize_feature(RIVVEN_FEATURE, RIVVEN_LEVEL).await.unwrap();
             if is_last {
                 assert_eq!(mailed(&node).await, ["record 20", "record 5"]);

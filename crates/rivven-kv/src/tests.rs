@@ -1,6 +1,7 @@
 //! Tests of `KvStore`: single cases here, comparison with a simple model in `model`.
 
 mod damage;
+mod key_leases;
 mod model;
 
 use std::assert_matches;
@@ -341,6 +342,10 @@ fn the_commands_are_those_of_version_0() {
     check(
         KvCommand::put_for("k", "v", Lifetime::Lease(LeaseId(3))),
         b"\x00\x01k\x01v\x01\x03",
+    );
+    check(
+        KvCommand::put_for("k", "v", Lifetime::Keep),
+        b"\x00\x01k\x01v\x03",
     );
     check(KvCommand::delete("k"), b"\x01\x01k");
     check(

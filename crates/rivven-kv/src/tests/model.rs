@@ -41,6 +41,8 @@ struct Model {
     oldest: u64,
     leases: BTreeMap<u64, ModelLease>,
     granted: u64,
+    /// Whether the leases of keys are separate.
+    is_separate: bool,
 }
 
 fn store_with(limits: Limits) -> KvStore {
@@ -64,6 +66,7 @@ impl Model {
             oldest: 0,
             leases: BTreeMap::new(),
             granted: 0,
+            is_separate: false,
         }
     }
 
@@ -115,10 +118,16 @@ impl Model {
         self.granted += SKIPPED;
     }
 
-    fn usable(&self, lifetime: Lifetime) -> bool {
-        match lifetime {
-            Lifetime::Lease(id) => self.leases.get(&id.0).is_some_and(|lease| !lease.of_key),
-            Lifetime::Unlimited | Lifetime::Ttl(_) | Lifetime::Keep => true,
+    /// Refusal of a put that names a lease which its key cannot have.
+    fn refusal(&self, op: &KvOp) -> Option<KvResponse> {
+        let (key, Lifetime::Lease(id)) = op.as_put()? else {
+            return None;
+        };
+        let is_own = self.now().get(key).is_some_and(|entry| entry.lease == Some(id));
+        match self.leases.get(&id.0) {
+            Some(lease) if !lease.of_key => None,
+            Some(_) if self.is_separate => (!is_own).then(|| refused("lease-not-shared")),
+            Some(_) | None => Some(refused("lease-not-found")),
         }
     }
 
@@ -185,9 +194,8 @@ impl Model {
             KvOp::Delete { key } => self.now().get(key).map(|old| old.mod_revision),
             _ => None,
         };
-        match &op {
-            KvOp::Put { lifetime, .. } if !self.usable(*lifetime) => return refused("lease-not-found"),
-            _ => {}
+        if let Some(refusal) = self.refusal(&op) {
+            return refusal;
         }
         let mut map = self.now().clone();
         let result = self.op(&mut map, op);
@@ -227,10 +235,8 @@ impl Model {
     fn txn(&mut self, txn: KvTxn) -> KvResponse {
         let succeeded = txn.compare.iter().all(|compare| self.holds(compare));
         let ops = if succeeded { txn.then } else { txn.otherwise };
-        for op in &ops {
-            if matches!(op, KvOp::Put { lifetime, .. } if !self.usable(*lifetime)) {
-                return refused("lease-not-found");
-            }
+        if let Some(refusal) = ops.iter().find_map(|op| self.refusal(op)) {
+            return refusal;
         }
         let mut map = self.now().clone();
         let results = ops.into_iter().map(|op| self.op(&mut map, op)).collect();
@@ -408,6 +414,7 @@ proptest! {
     #[test]
     fn the_store_agrees_with_a_copy_per_revision(
         limits in limits(),
+        separate_from in 0..60,
         steps in vec((step(), range(), any::<u16>()), 1..80),
     ) {
         let mut store = store_with(limits);
@@ -417,6 +424,8 @@ proptest! {
         for (index, (step, range, past)) in (1..).zip(steps) {
             // After most steps a single old revision is checked, after these steps every one.
             let at_all = !matches!(step, Step::Apply(_) | Step::Tick(_)) || index % 16 == 0;
+            model.is_separate = index >= separate_from;
+            store.separate_key_leases(model.is_separate);
             match step {
                 Step::Apply(command) => {
                     let answer = store.execute(command.clone());

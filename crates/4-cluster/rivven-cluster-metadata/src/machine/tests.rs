@@ -1,5 +1,6 @@
 //! One log entry changes several modules atomically.
 
+use rivven_kv::{LeaseId, Lifetime};
 use rivven_partition::{NodeAddrs, Registration};
 use rivven_raft_client::REFOUNDING_GAP;
 use rivven_transport::join::TokenId;
@@ -486,6 +487,31 @@ fn from_level_10_on_a_deleted_range_has_the_own_keys_only_if_it_lies_among_them(
             assert_eq!(left(10, delete(range.clone())), expected, "{range:?}");
         }
     }
+}
+
+#[test]
+fn from_level_10_on_a_key_keeps_its_expiry_and_its_lease_counts_only_as_memory() {
+    let put = |lifetime| ClusterCommand::from(Op::Kv(KvCommand::put_for("k", "v", lifetime)));
+    assert_eq!(
+        ClusterState::requires(&put(Lifetime::Keep)),
+        Some((RIVVEN_FEATURE, 10))
+    );
+    assert_eq!(ClusterState::requires(&put(Lifetime::Ttl(1_000))), None);
+    let outcome = |level| {
+        let mut state = state();
+        let ctx = ApplyCtx::new(1, 1).at_level(level);
+        state.apply_for(&ctx, "client/a", put(Lifetime::Ttl(1_000)));
+        let again = state.apply_for(&ctx, "client/a", put(Lifetime::Lease(LeaseId(1))));
+        state.batch_applied(1);
+        let is_kept = !again.only().unwrap().is_refusal();
+        (
+            is_kept,
+            state.published.kv_use().leases,
+            state.published.memory_needed(),
+        )
+    };
+    let bytes = 2 + 160 + 96 + 256;
+    assert_eq!([9, 10].map(outcome), [(false, 1, bytes), (true, 0, bytes)]);
 }
 
 #[test]

@@ -13,11 +13,7 @@ use rivven_cluster::{
     raft::{self, keys::KvQuotas},
 };
 
-use super::{
-    HOUR, Limit,
-    keys::{all_puts, puts},
-    shows,
-};
+use super::{HOUR, Limit, keys::all_puts, shows};
 use crate::operator::healthy_cluster;
 
 /// Handle that acts for the client with this number.
@@ -75,9 +71,8 @@ async fn all_sessions_are_opened() {
 #[ignore = "`cargo xtask ci --long` runs it"]
 async fn all_leases_are_granted() {
     let rig = healthy_cluster(1).await;
-    // A key with a time to live has a lease of its own.
-    let grant = async |kv: Kv, used, count| {
-        kv.txn(puts(used..used + count, Lifetime::Ttl(3_600_000)))
+    let grant = async |kv: Kv, _, count| {
+        try_join_all((0..count).map(|_| kv.grant_lease(HOUR)))
             .await
             .map(drop)
     };

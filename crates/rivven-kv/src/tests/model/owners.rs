@@ -39,10 +39,16 @@ impl Seen {
             let value = &store.get(key).unwrap().value;
             (key.len() + value.len()) as u64 + KEY_OVERHEAD_BYTES
         });
+        let is_separate =
+            |id: u64| store.separates_key_leases && store.leases.get(LeaseId(id)).unwrap().0.of_key;
+        let leases = self
+            .leases
+            .iter()
+            .filter(|(id, of)| counts(**of) && !is_separate(**id));
         KvUse {
             keys: keys.count() as u64,
             bytes: bytes.sum(),
-            leases: self.leases.values().filter(|of| counts(**of)).count() as u64,
+            leases: leases.count() as u64,
         }
     }
 }
@@ -68,6 +74,7 @@ proptest! {
     fn a_client_is_charged_for_what_it_has_and_refused_what_exceeds_its_quota(
         client in quota(),
         total in quota(),
+        separate_from in 0..60,
         steps in vec((step(), option::of(select(vec!["client/a", "client/b", "token/c"]))), 1..80),
     ) {
         // The total is larger, as in a sensible configuration, so that both limits are reached.
@@ -77,7 +84,8 @@ proptest! {
         let mut store = KvStore::new();
         let mut seen = Seen::default();
         let mut now_ms = 0;
-        for (step, owner) in steps {
+        for (index, (step, owner)) in (0..).zip(steps) {
+            store.separate_key_leases(index >= separate_from);
             match (step, owner) {
                 (Step::Apply(command), None) => {
                     store.execute(command);

@@ -39,6 +39,7 @@ fn lifetime() -> impl Strategy<Value = Lifetime> {
         3 => Just(Lifetime::Unlimited),
         2 => lease().prop_map(Lifetime::Lease),
         1 => (1_000..3_000_u64).prop_map(Lifetime::Ttl),
+        1 => Just(Lifetime::Keep),
     ]
 }
 
