@@ -1,5 +1,7 @@
 //! Errors of writes and reads. Each variant says whether anything was changed.
 
+pub(crate) mod program;
+
 use rivven_kv::{KvReadError, Refusal};
 use rivven_partition::PartitionError;
 use rivven_raft_client::{ProposeError, limits::ProposalLimits};

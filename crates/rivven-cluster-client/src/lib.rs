@@ -5,6 +5,7 @@
 #![doc = ""]
 #![doc = include_str!("../README.md")]
 
+pub mod calls;
 pub mod client;
 mod error;
 pub mod kv;
@@ -13,8 +14,12 @@ pub mod owner;
 pub mod requester;
 mod retry;
 
+pub use calls::{Call, Context};
 pub use client::{Client, ClientConfig, ClientError, LeaderWatch, TopicLeaders};
-pub use error::{ReadError, WriteError};
+pub use error::{
+    ReadError, WriteError,
+    program::{BoxError, Error, Result},
+};
 pub use kv::{
     Election, ElectionGuard, ElectionLeader, ElectionWatch, Kv, KvCommitted, KvListing, KvWatch, KvWritten,
     Lock, LockError, LockGuard, LockLost, Swap,

@@ -53,12 +53,13 @@ mod records;
 mod ring;
 mod states;
 mod transfers;
+mod typed;
 mod values;
 
 pub use self::{
     backups::*, calls::*, certificates::*, configuration::*, data_directory::*, datagrams::*, doctor::*,
     entities::*, founding::*, groups::*, http::*, keys::*, members::*, partitions::*, processes::*,
-    program::*, raft_log::*, records::*, ring::*, states::*, transfers::*, values::*,
+    program::*, raft_log::*, records::*, ring::*, states::*, transfers::*, typed::*, values::*,
 };
 
 /// All subjects with their codes.
@@ -81,6 +82,7 @@ pub static SUBJECTS: &[Subject] = &[
     OF_STATES,
     OF_ENTITIES,
     OF_RING,
+    OF_TYPED_CALLS,
     OF_CALLS,
     OF_TRANSFERS,
     OF_DATAGRAMS,

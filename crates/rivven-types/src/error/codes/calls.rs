@@ -42,16 +42,20 @@ codes! {
         "the peer does not serve this call" => "run one release on all nodes",
     }
     REQUEST_TOO_LARGE = "request-too-large", TooLarge, Refused {
-        "the peer does not serve this call" => "run one release on all nodes",
+        "the request exceeds the limit of its call, at the caller or at the peer"
+            => "send less, or raise `MAX_BYTES` of the call on the nodes first",
     }
     MALFORMED_REQUEST = "malformed-request", Invalid, Refused {
-        "the peer does not serve this call" => "run one release on all nodes",
+        "the request cannot be encoded, or the peer has another type for it"
+            => "give the call [compatible types](calls.md#change-a-call) in both programs",
     }
     MALFORMED_RESPONSE = "malformed-response", Unknown, Handled {
-        "the peer may have executed the call, but its answer cannot be sent or read" => "report this bug",
+        "the handler has run, but its answer cannot be encoded, or the caller has another type for it"
+            => "give the call [compatible types](calls.md#change-a-call) in both programs",
     }
     RESPONSE_TOO_LARGE = "response-too-large", Unknown, Handled {
-        "the peer may have executed the call, but its answer cannot be sent or read" => "report this bug",
+        "the handler has run, but its answer exceeds the limit of the call"
+            => "answer with less, or raise `MAX_BYTES` of the call",
     }
     MALFORMED_REJECTION = "malformed-rejection", Unknown, Handled {
         "the peer may have executed the call, but its answer cannot be sent or read" => "report this bug",
