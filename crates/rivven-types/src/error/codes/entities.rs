@@ -9,15 +9,6 @@ codes! {
             => "let entities [call each other](entities.md#call-other-entities) in one direction only, or \
                 repeat the outer call",
     }
-    ENTITY_UNREADABLE = "entity-unreadable", Conflict {
-        "the stored state does not fit the entity's type in this release. It is left as it is"
-            => "run a release that reads it, correct the key, or delete the entity",
-    }
-    ENTITY_NOT_STORABLE = "entity-not-storable", Invalid {
-        "a handler has left a state that JSON cannot hold, such as a number that is not finite. The entity \
-         is unchanged"
-            => "correct the handler, or the entity's type",
-    }
     ENTITY_TOO_SLOW = "entity-too-slow", Unknown {
         "a handler has outlasted both its caller's deadline and ten seconds, and was dropped. The entity is \
          unchanged"
