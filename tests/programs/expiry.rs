@@ -5,10 +5,11 @@
     reason = "written like a program of a user, which fails by panicking"
 )]
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use rivven_cluster::{
     Cluster, Consistency, KvTxn, Outcome, Swap,
+    identity::{Access, Principal, Rights},
     keys::{KvOp, Lifetime},
     raft::features::RIVVEN_LEVEL,
 };
@@ -79,8 +80,12 @@ fn keys_with_a_time_to_live_count_against_the_quota_of_keys_only() {
             .configure(quota("client-leases", "1"))
             .await
             .unwrap();
-        let client = world.client().await;
-        let kv = client.kv();
+        let principal = Principal {
+            name: "client/shop".into(),
+            address: None,
+            access: Access::ADMIN,
+        };
+        let kv = node.kv().on_behalf_of(Rights::of(Arc::new(principal)));
         let minute = Lifetime::Ttl(60_000);
         for number in 0..5 {
             kv.put_for(format!("visit/{number}"), "v", minute).await.unwrap();
@@ -88,7 +93,7 @@ fn keys_with_a_time_to_live_count_against_the_quota_of_keys_only() {
         kv.grant_lease(MINUTE).await.unwrap();
         assert_eq!(kv.grant_lease(MINUTE).await.unwrap_err().code(), "lease-quota");
         kv.put_for("visit/5", "v", minute).await.unwrap();
-        let guard = client.lock("report").lock().await.unwrap();
+        let guard = kv.lock("report").lock().await.unwrap();
         guard.unlock().await.unwrap();
         assert_eq!(node.client_use().await.unwrap().total.used.leases, 1);
 
@@ -99,8 +104,5 @@ fn keys_with_a_time_to_live_count_against_the_quota_of_keys_only() {
         kv.put_for("visit/0", "w", minute).await.unwrap();
         let refused = kv.put_for("visit/6", "v", minute).await.unwrap_err();
         assert_eq!(refused.code(), "key-quota");
-        // The clients that check every run need their keys.
-        let default = [("client-keys".into(), None)];
-        node.partitions().configure(default.into()).await.unwrap();
     });
 }

@@ -5,6 +5,8 @@
     reason = "written like a program of a user, which fails by panicking"
 )]
 
+mod manual;
+
 use std::{pin::pin, sync::Mutex, time::Duration};
 
 use futures_util::future::join_all;
@@ -27,6 +29,18 @@ async fn acquire(lock: &Lock) -> LockGuard {
 
 async fn is_refused(lock: &Lock) -> bool {
     lock.try_lock().await.unwrap().is_none()
+}
+
+#[test]
+fn the_program_of_the_manual_writes_under_its_lock() {
+    run(0, async |world| {
+        let _hosts = world.cluster(1, |node| Cluster::start(node.config())).await;
+        let client = world.client().await;
+        manual::publish(&client, "rest").await.unwrap();
+        let plan = client.key::<String>("plan").get().await.unwrap();
+        assert_eq!(plan.as_deref(), Some("rest"));
+        assert!(!is_refused(&client.lock("planner")).await);
+    });
 }
 
 #[test]

@@ -77,6 +77,7 @@ fn the_programs_shown_are_the_compiled_ones() {
             "docs/services.md",
             &["crates/rivven-node/tests/node/services/outbox.rs"],
         ),
+        ("docs/locks.md", &["tests/programs/locks/manual.rs"]),
         ("docs/partitions.md", &["crates/rivven-cluster/examples/embed.rs"]),
         (
             "docs/single-crates.md",
