@@ -59,14 +59,15 @@ impl KvStore {
 
     /// Sets whether the leases of keys with a [time to live](crate::Lifetime::Ttl) are treated apart from granted ones.
     /// Default: `false`. No snapshot has this choice, so make it before each command and each [`Self::expire`].
+    /// Returns the previous choice.
     ///
     /// | Rule | `false` | `true` |
     /// |---|---|---|
     /// | they count against [`MAX_LEASES`](crate::MAX_LEASES) and quotas of leases | yes | no |
     /// | a put may name the lease that its key has | if it was granted, and is not full | always |
     /// | expiry | in the order of the deadlines | after granted leases and keys below `rivven/` |
-    pub const fn separate_key_leases(&mut self, separates: bool) {
-        self.separates_key_leases = separates;
+    pub const fn separate_key_leases(&mut self, separates: bool) -> bool {
+        std::mem::replace(&mut self.separates_key_leases, separates)
     }
 }
 

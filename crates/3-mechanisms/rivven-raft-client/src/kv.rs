@@ -60,17 +60,15 @@ impl StateMachine for KvStore {
     }
 
     fn apply(&mut self, ctx: &ApplyCtx, command: KvCommand) -> KvResponse {
-        ctx.set_rules_of(self);
-        self.execute(command)
+        at_level(self, ctx, |store| store.execute(command))
     }
 
     fn apply_for(&mut self, ctx: &ApplyCtx, client: &str, command: KvCommand) -> KvResponse {
-        ctx.set_rules_of(self);
         let quotas = KvQuotas::default();
-        if ctx.of_restricted_client {
-            return self.execute_for_restricted(client, &quotas, command);
-        }
-        self.execute_for(client, &quotas, command)
+        at_level(self, ctx, |store| match ctx.of_restricted_client {
+            true => store.execute_for_restricted(client, &quotas, command),
+            false => store.execute_for(client, &quotas, command),
+        })
     }
 
     fn without_texts(response: &KvResponse) -> Option<KvResponse> {
@@ -82,8 +80,7 @@ impl StateMachine for KvStore {
     }
 
     fn tick(&mut self, ctx: &ApplyCtx) {
-        ctx.set_rules_of(self);
-        self.expire(ctx.log_time_ms);
+        at_level(self, ctx, |store| store.expire(ctx.log_time_ms));
     }
 
     fn refounded(&mut self, ctx: &ApplyCtx) {
@@ -108,17 +105,25 @@ impl StateMachine for KvStore {
 
     fn restore(&mut self, snapshot: Self) {
         *self = snapshot;
-        // Until the next command or tick names the level, this decides only which use is reported.
-        self.separate_key_leases(true);
     }
 }
 
 impl ApplyCtx {
-    /// Lets `store` treat leases as the feature level of this entry demands.
+    /// Whether the feature level of this entry [separates the leases of keys](KvStore::separate_key_leases).
+    #[must_use]
     #[doc(hidden)]
-    pub const fn set_rules_of(&self, store: &mut KvStore) {
-        store.separate_key_leases(self.rivven_level >= KEY_LEASES_LEVEL);
+    pub const fn separates_key_leases(&self) -> bool {
+        self.rivven_level >= KEY_LEASES_LEVEL
     }
+}
+
+/// Runs `change` by the rules of the entry's level, and then restores the earlier rules. No snapshot has them, so they
+/// must not reach a state machine that contains the store and also changes it directly.
+fn at_level<T>(store: &mut KvStore, ctx: &ApplyCtx, change: impl FnOnce(&mut KvStore) -> T) -> T {
+    let earlier = store.separate_key_leases(ctx.separates_key_leases());
+    let result = change(store);
+    store.separate_key_leases(earlier);
+    result
 }
 
 /// Whether `grants` include all `uses` of keys. Unknown ones are not included.

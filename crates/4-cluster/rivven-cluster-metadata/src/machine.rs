@@ -227,7 +227,7 @@ impl ClusterState {
     /// voters.
     fn apply_kv(&mut self, ctx: &ApplyCtx, client: Option<&str>, command: KvCommand) -> KvResponse {
         self.kv.spare_own_keys(ctx.rivven_level >= OWN_KEYS_LEVEL);
-        ctx.set_rules_of(&mut self.kv);
+        self.kv.separate_key_leases(ctx.separates_key_leases());
         let quotas = kv_quotas(&self.quotas);
         let map = self.partitions.map();
         if let KvCommand::Txn(txn) = &command
@@ -415,6 +415,7 @@ impl StateMachine for ClusterState {
     }
 
     fn tick(&mut self, ctx: &ApplyCtx) {
+        self.kv.separate_key_leases(ctx.separates_key_leases());
         self.kv.tick(ctx);
     }
 
