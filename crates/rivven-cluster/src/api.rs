@@ -4,6 +4,7 @@ mod access;
 pub(super) mod backup;
 mod call_leader;
 mod data_plane;
+mod dev;
 pub(super) mod features;
 mod health;
 mod members;

@@ -1,4 +1,4 @@
-//! Allocator of the statically linked program: a per-thread cache of freed blocks in front of musl's `malloc`.
+//! Allocator of a statically linked program: a per-thread cache of freed blocks in front of musl's `malloc`.
 //!
 //! The cache exists because musl has one lock for all threads, and unmaps pages as soon as they are free. Every block
 //! still comes from musl. Freed memory therefore returns to the system as it would without the cache, except for up to
@@ -156,13 +156,17 @@ impl Cache {
     }
 }
 
-/// The system's allocator, with a cache in each thread.
-pub(crate) struct ThreadCached;
+/// The system's allocator with a cache in each thread, for programs that are linked with musl.
+///
+/// musl has one lock for all threads, which slows a busy node. Declare this as the `#[global_allocator]` of such a
+/// program, unless it has another one. Each thread keeps at most 2 MiB of freed memory.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MuslAllocator;
 
 // SAFETY: A given layout always maps to the same size class, or always to none. A block with a size class comes from
 // `malloc`, and has the size of that class. All other blocks come from `System`. A block is in at most one free list,
 // and each list is used by only one thread.
-unsafe impl GlobalAlloc for ThreadCached {
+unsafe impl GlobalAlloc for MuslAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         match Class::of(layout.size(), layout.align()) {
             Some(class) => CACHE
@@ -232,6 +236,9 @@ mod tests {
     use rivven_types::internal::SplitMix64;
 
     use super::*;
+
+    #[global_allocator]
+    static ALLOCATOR: MuslAllocator = MuslAllocator;
 
     #[test]
     fn every_class_holds_its_sizes_and_an_address() {

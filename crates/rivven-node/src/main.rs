@@ -1,12 +1,9 @@
-//! The `rivven-node` binary.
+//! The program `rivven-node`: a node with nothing added.
 
-#[cfg(all(target_os = "linux", any(target_env = "musl", test)))]
-mod allocator;
-
-#[cfg(all(target_os = "linux", any(target_env = "musl", test)))]
+#[cfg(all(target_os = "linux", target_env = "musl"))]
 #[global_allocator]
-static ALLOCATOR: allocator::ThreadCached = allocator::ThreadCached;
+static ALLOCATOR: rivven_node::MuslAllocator = rivven_node::MuslAllocator;
 
 fn main() -> std::process::ExitCode {
-    rivven_node::cli::main()
+    rivven_node::main(|_| Ok(()))
 }

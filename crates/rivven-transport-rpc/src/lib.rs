@@ -47,6 +47,6 @@ pub use {
     },
     method::CalledPartition,
     network::tls::{ByteStream, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer, TlsServer},
-    task::supervisor::{Supervisor, TaskFailure},
+    task::supervisor::{Supervisor, TaskFailure, panic_text},
     udp::{bind_udp, connect_udp, plain_addr},
 };

@@ -48,6 +48,6 @@ pub use {
     rivven_transport_rpc::{
         ByteStream, CalledPartition, FairLimit, FairPermit, FairShare, FlowControl, FlowPermit, Supervisor,
         TLS_HANDSHAKE_TIMEOUT, TaskFailure, TlsAccepted, TlsClientState, TlsPeer, TlsServer, bind_udp,
-        plain_addr,
+        panic_text, plain_addr,
     },
 };

@@ -255,6 +255,9 @@ pub(crate) struct RunArgs {
     /// Stop when standard input is closed, which happens when the parent process ends.
     #[arg(long, hide = true)]
     pub(crate) end_with_stdin: bool,
+    /// Run the node without the parts that the program adds, as the demo does.
+    #[arg(long, hide = true)]
+    pub(crate) bare: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

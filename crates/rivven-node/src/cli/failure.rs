@@ -24,8 +24,14 @@ use rivven_log::LogError;
 use rivven_transport::identity::{IdentityError, clock_says};
 use rivven_types::{Code, Explain, Explanation, codes};
 
-use super::output::{printable, printable_lines};
-use crate::client::ClientError;
+use super::{
+    name,
+    output::{printable, printable_lines},
+};
+use crate::{
+    app::{Fault, explain_store},
+    client::ClientError,
+};
 
 /// Remedy for a request without a valid token.
 const NAME_TOKEN: &str = "name a file with a valid token with --admin-token, or run this as the owner of the node's \
@@ -164,7 +170,7 @@ impl fmt::Display for Failure {
             escape(&self.explanation.cause)
         )?;
         match self.explanation.remedy_or_default() {
-            Some(remedy) => write!(f, "\n  help: {}", escape(&remedy)),
+            Some(remedy) => write!(f, "\n  help: {}", escape(&name::in_commands(&remedy))),
             None => Ok(()),
         }
     }
@@ -255,6 +261,15 @@ impl From<StartError> for Failure {
                 actions: error.actions().into(),
                 ..Self::of(&error)
             },
+        }
+    }
+}
+
+impl From<Fault> for Failure {
+    fn from(fault: Fault) -> Self {
+        match fault {
+            Fault::Node(error) => (*error).into(),
+            Fault::Other(explanation) => explanation.into(),
         }
     }
 }
@@ -364,16 +379,7 @@ pub(crate) fn unusable_token(path: &Path, error: io::Error, remedy: &str) -> Fai
 
 /// Failure of a store of records, which reports its errors as I/O errors.
 pub(crate) fn store_failed(error: &io::Error) -> Failure {
-    let inner = error.get_ref();
-    let of_log = inner
-        .and_then(|inner| inner.downcast_ref::<LogError>())
-        .map(Failure::of);
-    let of_store = inner
-        .and_then(|inner| inner.downcast_ref::<Explanation>())
-        .map(Failure::of);
-    of_log
-        .or(of_store)
-        .unwrap_or_else(|| Failure::new(codes::STORE_UNUSABLE, error))
+    explain_store(error).into()
 }
 
 #[cfg(test)]

@@ -1,8 +1,10 @@
 //! Help texts: commands grouped by task, and examples for each command.
 
-use std::fmt::Write as _;
+use std::{fmt::Write as _, sync::LazyLock};
 
-use clap::Command;
+use clap::{Arg, Command, builder::StyledStr};
+
+use super::name;
 
 /// Commands by task, in the order of the help. A command that is not listed appears under "More".
 const GROUPS: [(&str, &[&str]); 7] = [
@@ -312,6 +314,42 @@ pub(crate) fn explained(mut command: Command) -> Command {
     command.help_template(format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{commands}Options:\n{{options}}{{after-help}}"
     ))
+}
+
+/// Gives `command` the name of the running program, also in the commands that its texts mention.
+pub(crate) fn renamed(command: Command) -> Command {
+    // The program's own version is unknown here.
+    static VERSION: LazyLock<String> = LazyLock::new(|| format!("(rivven-node {})", rivven_types::VERSION));
+    if name::get() == name::SHIPPED {
+        return command;
+    }
+    with_renamed_texts(command.name(name::get()).version(VERSION.as_str()))
+}
+
+fn with_renamed_texts(mut command: Command) -> Command {
+    if let Some(text) = command.get_long_about().map(renamed_text) {
+        command = command.long_about(text);
+    }
+    if let Some(text) = command.get_after_help().map(renamed_text) {
+        command = command.after_help(text);
+    }
+    command
+        .mut_args(with_renamed_help)
+        .mut_subcommands(with_renamed_texts)
+}
+
+fn with_renamed_help(mut arg: Arg) -> Arg {
+    if let Some(text) = arg.get_help().map(renamed_text) {
+        arg = arg.help(text);
+    }
+    if let Some(text) = arg.get_long_help().map(renamed_text) {
+        arg = arg.long_help(text);
+    }
+    arg
+}
+
+fn renamed_text(text: &StyledStr) -> String {
+    name::in_commands(&text.to_string()).into_owned()
 }
 
 /// Adds examples to the subcommand at `path`, if there is one.

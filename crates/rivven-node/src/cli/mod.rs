@@ -1,4 +1,4 @@
-//! Command line of `rivven-node`.
+//! Command line of `rivven-node`, and of every program that is built on [`main`].
 
 mod args;
 mod backup;
@@ -11,6 +11,7 @@ mod explain;
 mod failure;
 mod help;
 mod kv;
+mod name;
 mod output;
 mod partitions;
 mod paths;
@@ -82,6 +83,7 @@ use self::{
     },
     token::TokenCommand,
 };
+use crate::app::{App, Setup};
 
 /// One node of a rivven cluster, and the tools to administer it.
 #[derive(Debug, Parser)]
@@ -250,21 +252,37 @@ const OUTPUT_CLOSED: u8 = 141;
 #[doc(hidden)]
 #[must_use]
 pub fn command() -> clap::Command {
-    help::explained(Cli::command())
+    help::renamed(help::explained(Cli::command()))
+}
+
+/// The whole `main` function of a program that runs a node. `setup` adds the program's parts to the [`App`].
+///
+/// The program has every command of `rivven-node`. Its command `run` starts a node with a logger, signals, notices for
+/// systemd, probes, metrics, the admin API and backups. A logger or a recorder of metrics that is installed before this
+/// call stays.
+///
+/// Only `run` and `config check` call `setup`, once, inside a tokio runtime and before anything is written. It should
+/// only read its settings and name its parts: slow work belongs in [`App::share_with`]. If it fails or panics, the
+/// program prints the cause, and exits with 2 for a mistake in the configuration, or else with 1.
+///
+/// Call it outside of a runtime, and before any other work: some commands start the executable again.
+pub fn main(setup: impl FnOnce(&mut App) -> rivven_cluster::Result<()>) -> ExitCode {
+    run_process(Box::new(setup))
 }
 
 /// Runs the command line of this process.
-pub fn main() -> ExitCode {
+fn run_process(setup: Setup<'_>) -> ExitCode {
     #[cfg(unix)]
     if let Some(code) = lock::run_if_keeper() {
         return code;
     }
+    name::learn();
     let parser = typed::with_negative_numbers(typed::with_checked_paths(command()));
     let parsed = parser.try_get_matches();
     match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => {
             let mut out = Output::stdout(cli.output);
-            let result = run_command(cli.command, &mut out);
+            let result = run_command(cli.command, setup, &mut out);
             if let Err(failure) = &result {
                 out.failure(failure);
             }
@@ -288,14 +306,17 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn run_command(command: Command, out: &mut Output) -> Result<(), Failure> {
+fn run_command(command: Command, setup: Setup<'_>, out: &mut Output) -> Result<(), Failure> {
+    if matches!(command, Command::Kv(_) | Command::Consume(_) | Command::State(_)) {
+        out.print_data();
+    }
     match command {
-        Command::Run(args) => run::run(&args, out),
+        Command::Run(args) => run::run(&args, setup, out),
         Command::Found(args) => found::run(&args, out),
         Command::Demo { keep } => demo::run(keep, out),
         Command::Cert(command) => cert::run(command, out),
         Command::Token(command) => token::run(command, out),
-        Command::Config(ConfigCommand::Check { file }) => config::check(&file, out),
+        Command::Config(ConfigCommand::Check { file }) => config::check(&file, setup, out),
         Command::Context(command) => context::run(command, out),
         Command::Status(args) => status::run(&args, out),
         Command::Doctor(args) => doctor::run(&args, out),
@@ -309,7 +330,7 @@ fn run_command(command: Command, out: &mut Output) -> Result<(), Failure> {
         Command::Election(args) => lock::election(&args, out),
         Command::Completions { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut self::command(), "rivven-node", &mut script);
+            clap_complete::generate(shell, &mut self::command(), name::get(), &mut script);
             out.value(&script);
             Ok(())
         }

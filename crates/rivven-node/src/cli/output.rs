@@ -21,7 +21,7 @@ use self::{
     escape::{printable_json, printable_styled},
     style::Style,
 };
-use super::failure::Failure;
+use super::{failure::Failure, name};
 
 pub(crate) use self::escape::{is_unprintable, printable, printable_lines};
 
@@ -70,7 +70,7 @@ pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
 
 /// Prints a line to standard error, apart from the result of the command. A lost line does not fail the command.
 pub(crate) fn remark(text: &str) {
-    let _ = writeln!(io::stderr(), "{}", printable(text));
+    let _ = writeln!(io::stderr(), "{}", printable(&name::in_commands(text)));
 }
 
 /// Standard output of a command.
@@ -89,6 +89,8 @@ pub(crate) struct Output {
     fields: Map<String, Value>,
     /// True once a result was written as JSON.
     is_answered: bool,
+    /// Whether lines hold keys, values or records, in which the name of the program is not replaced.
+    prints_data: bool,
     lost: Option<io::Error>,
 }
 
@@ -110,6 +112,7 @@ impl Output {
             messages: Vec::new(),
             fields: Map::new(),
             is_answered: false,
+            prints_data: false,
             lost: None,
         }
     }
@@ -185,6 +188,11 @@ impl Output {
         self.is_answered = true;
     }
 
+    /// Notes that the lines of this command hold the data of users.
+    pub(crate) const fn print_data(&mut self) {
+        self.prints_data = true;
+    }
+
     /// Writes one of many results as a line of JSON, without a version, whatever the format.
     pub(crate) fn json_line(&mut self, result: &impl Serialize) {
         self.is_answered = true;
@@ -242,16 +250,21 @@ impl Output {
     /// Replaces the text on the terminal.
     pub(crate) fn frame(&mut self, text: &str) {
         // Each line is cleared behind its end, and the screen behind the last line, so that nothing flickers.
-        let text = printable_styled(text).replace('\n', "\x1b[K\n");
+        let text = printable_styled(&name::in_commands(text)).replace('\n', "\x1b[K\n");
         self.write(|stdout| write!(stdout, "\x1b[H{text}\x1b[K\n\x1b[J"));
     }
 
     /// Escapes a message, which may quote the texts of users. A pipe needs that too, because it often ends on a terminal.
     fn escaped(&self, text: &str) -> String {
-        if self.terminal {
-            printable_styled(text)
+        let text = if self.prints_data {
+            text.into()
         } else {
-            printable_lines(text)
+            name::in_commands(text)
+        };
+        if self.terminal {
+            printable_styled(&text)
+        } else {
+            printable_lines(&text)
         }
     }
 

@@ -11,11 +11,11 @@ mod reload;
 
 use std::{path::Path, time::Duration};
 
+use futures_util::future::BoxFuture;
 use rivven_admin::{
     AdminOptions, AdminService, AdminToken, HealthService, MetricsRecorder, Startup, bind_health,
 };
 use rivven_cluster::{AnonymousAccess, Cluster, ClusterConfig};
-use rivven_log::{Log, LogOptions, SegmentStore};
 use rivven_transport::{Lifecycle, TaskGroup, identity::dns_name};
 use rivven_types::codes;
 use tokio::{
@@ -29,11 +29,12 @@ use tracing::{error, info, warn};
 use self::reload::Reload;
 use super::{
     args::RunArgs,
-    failure::{Failure, store_failed, unusable_token},
+    failure::{Failure, unusable_token},
     output::Output,
     runtime::block_on,
 };
 use crate::{
+    app::{App, Fault, Setup},
     harness::token_path,
     signal::{Hangup, Stop},
     supervisor::Supervisor,
@@ -45,15 +46,25 @@ const LIVENESS_PERIOD: Duration = Duration::from_secs(1);
 /// Time that the servers get to end. They close their connections earlier by themselves.
 const SERVER_GRACE: Duration = Duration::from_secs(60);
 
-pub(crate) fn run(args: &RunArgs, out: &mut Output) -> Result<(), Failure> {
+/// Node that is ready to start.
+struct Prepared {
+    /// Effective settings.
+    config: ClusterConfig,
+    app: App,
+    /// `None` in a process that has a recorder of its own.
+    metrics: Option<MetricsRecorder>,
+}
+
+pub(crate) fn run(args: &RunArgs, setup: Setup<'_>, out: &mut Output) -> Result<(), Failure> {
+    let setup: Setup<'_> = if args.bare { Box::new(|_| Ok(())) } else { setup };
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     let arenas = glibc::limit_arenas();
     block_on(async {
         let mut stop = Stop::listen()?;
         let hangup = Hangup::listen()?;
-        let loaded = config::load(args)?;
+        let (loaded, sections) = config::load_with_sections(args)?;
         if args.print_config {
-            config::show(&loaded, out);
+            config::show(&App::build(&loaded, sections, setup)?, out);
             return Ok(());
         }
         let replace_filter = log::start(args.log_format, loaded.log.as_deref())?;
@@ -61,6 +72,9 @@ pub(crate) fn run(args: &RunArgs, out: &mut Output) -> Result<(), Failure> {
         if let Err(error) = arenas {
             warn!(%error, "threads may use up RLIMIT_AS; start the node with MALLOC_ARENA_MAX=2");
         }
+        // The program takes its metric handles in its setup, and libraries take theirs when they start.
+        let metrics = MetricsRecorder::install().ok();
+        let app = App::build(&loaded, sections.clone(), setup)?;
         let mut config = loaded.clone();
         // Holds the data of `--dev`, which is deleted once the node has stopped.
         let _temporary = if args.dev {
@@ -73,26 +87,21 @@ pub(crate) fn run(args: &RunArgs, out: &mut Output) -> Result<(), Failure> {
         }
         #[cfg(unix)]
         open_files::raise_limit();
-        let reload = Reload::new(hangup, args.clone(), loaded, replace_filter);
-        serve(config.effective(), stop, reload, &Lifecycle::default()).await
+        let reload = Reload::new(hangup, args.clone(), loaded, sections, replace_filter);
+        let config = config.effective();
+        let prepared = Prepared { config, app, metrics };
+        Box::pin(serve(prepared, stop, reload, &Lifecycle::default())).await
     })
 }
 
-/// Runs the node until it is to stop or has failed. The program's own loops report their failure to `own`.
-async fn serve(
-    config: ClusterConfig,
-    mut stop: Stop,
-    reload: Reload,
-    own: &Lifecycle,
-) -> Result<(), Failure> {
+/// Runs the node until it is to stop or has failed. The program's own loops and tasks report their failure to `own`.
+async fn serve(node: Prepared, mut stop: Stop, reload: Reload, own: &Lifecycle) -> Result<(), Failure> {
+    let Prepared { config, app, metrics } = node;
     // Ports are bound before anything is written, so that a port in use leaves no files behind.
     let needs_tls = !config.admin.address.ip().is_loopback() && !config.admin.insecure;
     let admin = bind_health(config.admin.address).await?;
     let health = bind_health(config.admin.health_address).await?;
     let addresses = (address(&admin), address(&health));
-    // Libraries take their metric handles when they start. A process with a recorder of its own, such as a test,
-    // keeps it.
-    let metrics = MetricsRecorder::install().ok();
     let data_dir = config.data_dir.clone().unwrap_or_default();
     let token_file = std::path::absolute(token_path(&data_dir))?;
     let activity = format!("it opens and checks the data in {}", data_dir.display());
@@ -119,10 +128,9 @@ async fn serve(
         .sibling()
         .spawn_loop("reload", reload.run(startup.clone(), token_file.clone()));
 
-    let Some(cluster) = start(config.clone(), &mut stop).await? else {
+    let Some(cluster) = start(app.launch(config.clone(), Some(own.clone())), &mut stop).await? else {
         return Ok(());
     };
-    rivven_backup::schedule(&cluster, &config)?;
     let options = AdminOptions {
         token: token(&token_file)?,
         host_names: config
@@ -167,7 +175,10 @@ async fn serve(
 ///
 /// Runs on a thread of its own: checking a large log blocks, and signals and health probes must be answered
 /// meanwhile.
-async fn start(config: ClusterConfig, stop: &mut Stop) -> Result<Option<Cluster>, Failure> {
+async fn start(
+    launch: BoxFuture<'static, Result<Cluster, Fault>>,
+    stop: &mut Stop,
+) -> Result<Option<Cluster>, Failure> {
     let (unwanted, mut stopped) = oneshot::channel::<()>();
     let runtime = Handle::current();
     let mut starting = JoinSet::new();
@@ -176,7 +187,7 @@ async fn start(config: ClusterConfig, stop: &mut Stop) -> Result<Option<Cluster>
             tokio::select! {
                 biased;
                 _ = &mut stopped => None,
-                started = start_node(config) => Some(started),
+                started = launch => Some(started),
             }
         })
     });
@@ -193,45 +204,6 @@ async fn start(config: ClusterConfig, stop: &mut Stop) -> Result<Option<Cluster>
             Some(Ok(None)) | None => Ok(None),
         },
     }
-}
-
-/// Refuses to hide a store because a flag was forgotten.
-fn check_no_records(config: &ClusterConfig) -> Result<(), Failure> {
-    let dir = config
-        .records
-        .dir
-        .clone()
-        .or_else(|| Some(config.data_dir.as_ref()?.join("records")));
-    let Some(dir) = dir.filter(|dir| config.records.enabled.is_none() && dir.join("owner.json").exists())
-    else {
-        return Ok(());
-    };
-    let cause = format!(
-        "{} is a store of records, which this node would not serve",
-        dir.display()
-    );
-    let remedy = "pass --records, or set `records.enabled` to true. With false it starts without them";
-    Err(Failure::new(codes::RECORDS_NOT_ENABLED, cause).with_remedy(remedy))
-}
-
-/// Starts the node, with a store of records if the configuration asks for one. Blocks.
-async fn start_node(config: ClusterConfig) -> Result<Cluster, Failure> {
-    let Some(dir) = config
-        .records
-        .dir
-        .clone()
-        .filter(|_| config.records.enabled == Some(true))
-    else {
-        check_no_records(&config)?;
-        return Ok(Box::pin(Cluster::start(config)).await?);
-    };
-    let mut options = LogOptions::default();
-    options.max_bytes = config.records.max_size_mib.map(|mib| mib.saturating_mul(1 << 20));
-    let log = SegmentStore::open(dir).and_then(|store| Log::open(store, options));
-    let log = log.map_err(|error| store_failed(&error))?;
-    let cluster = Box::pin(Cluster::start_with(config, log)).await?;
-    rivven_group::serve(&cluster).map_err(|error| Failure::of(&error))?;
-    Ok(cluster)
 }
 
 /// Makes the allocator of glibc release its free pages, for [`Cluster::return_memory`]. That of musl does so by itself.
@@ -295,6 +267,8 @@ fn address(listener: &TcpListener) -> String {
 
 #[cfg(test)]
 mod tests {
+    use rivven_cluster::configuration::Sections;
+
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -305,7 +279,20 @@ mod tests {
             config.admin.address.set_port(0);
             config.admin.health_address.set_port(0);
             let hangup = Hangup::listen().unwrap();
-            let reload = Reload::new(hangup, RunArgs::default(), config.clone(), Box::new(|_| Ok(())));
+            let sections = Sections::default();
+            let app = App::build(&config, sections.clone(), Box::new(|_| Ok(()))).unwrap();
+            let reload = Reload::new(
+                hangup,
+                RunArgs::default(),
+                config.clone(),
+                sections,
+                Box::new(|_| Ok(())),
+            );
+            let node = Prepared {
+                config: config.effective(),
+                app,
+                metrics: None,
+            };
             let own = Lifecycle::default();
             let planting = async {
                 while !own.supervisor().running().contains(&name) {
@@ -314,7 +301,7 @@ mod tests {
                 own.supervisor().plant_panic(name);
                 std::future::pending().await
             };
-            let serving = Box::pin(serve(config.effective(), Stop::listen().unwrap(), reload, &own));
+            let serving = Box::pin(serve(node, Stop::listen().unwrap(), reload, &own));
             let failure = tokio::select! {
                 served = serving => served.unwrap_err(),
                 () = planting => unreachable!("it never ends"),

@@ -39,10 +39,13 @@ const SPARE_CERTIFICATES: u64 = 3;
 /// Number of log lines per node in a failure report.
 const TAIL_LINES: usize = 12;
 
+/// Line of a configuration file after which the program's own sections begin.
+const SECTIONS_MARK: &str = "# Sections of the program\n";
+
 /// Settings of a harness.
 #[derive(Clone, Debug)]
 pub struct HarnessOptions {
-    /// Path of the `rivven-node` program.
+    /// Path of `rivven-node`, or of a program that is built on [`main`](crate::main).
     pub binary: PathBuf,
     /// Number of nodes; their ids start at 1.
     pub nodes: u64,
@@ -96,6 +99,15 @@ impl Harness {
     /// Starts a cluster like [`Self::start`], with each node on a machine of `machines`.
     pub fn start_on(machines: Box<dyn Machines>, options: HarnessOptions) -> anyhow::Result<Self> {
         let mut harness = Self::prepare_on(machines, options)?;
+        harness.start_all()?;
+        Ok(harness)
+    }
+
+    /// Starts a cluster like [`Self::start`], without the parts that the program adds. Those may need settings, ports or
+    /// other servers that these nodes lack.
+    pub(crate) fn start_bare(options: HarnessOptions) -> anyhow::Result<Self> {
+        let mut harness = Self::prepare(options)?;
+        harness.nodes.values_mut().for_each(NodeProcess::set_bare);
         harness.start_all()?;
         Ok(harness)
     }
@@ -254,10 +266,20 @@ impl Harness {
         change: impl FnOnce(&mut ClusterConfig) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let path = &self.node(id)?.spec().config;
-        let mut config = ClusterConfig::from_yaml_file(path)?;
+        let text = std::fs::read_to_string(path)?;
+        let (settings, sections) = split_sections(&text);
+        let mut config = ClusterConfig::from_yaml_str(settings, &path.display().to_string())?;
         change(&mut config)?;
         config.validate()?;
-        Ok(std::fs::write(path, config.to_yaml())?)
+        Ok(std::fs::write(path, config.to_yaml() + sections)?)
+    }
+
+    /// Sets the program's own sections in the configuration file of node `id` to the text `yaml`.
+    pub fn set_sections(&self, id: NodeId, yaml: &str) -> anyhow::Result<()> {
+        let path = &self.node(id)?.spec().config;
+        let text = std::fs::read_to_string(path)?;
+        let (settings, _) = split_sections(&text);
+        Ok(std::fs::write(path, format!("{settings}{SECTIONS_MARK}{yaml}"))?)
     }
 
     /// Starts every node that does not run.
@@ -309,6 +331,11 @@ impl Harness {
         }
         text
     }
+}
+
+/// Splits the text of a configuration file into the settings of the node and the sections of its program.
+fn split_sections(text: &str) -> (&str, &str) {
+    text.split_at(text.find(SECTIONS_MARK).unwrap_or(text.len()))
 }
 
 /// Name of the machine of a node, and of its directories.

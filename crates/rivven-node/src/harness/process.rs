@@ -35,7 +35,7 @@ const CLEARED_PREFIX: &str = "RIVVEN_";
 pub struct NodeSpec {
     /// Id of the node.
     pub node_id: NodeId,
-    /// Path of the `rivven-node` program.
+    /// Path of `rivven-node`, or of a program that is built on [`main`](crate::main).
     pub binary: PathBuf,
     /// Configuration file.
     pub config: PathBuf,
@@ -58,6 +58,8 @@ pub struct NodeProcess {
     spec: NodeSpec,
     /// Machine of the node; `None` for this process's own network.
     machine: Option<Arc<dyn Machine>>,
+    /// Whether the node runs without the parts that its program adds.
+    is_bare: bool,
     running: Option<Running>,
 }
 
@@ -82,6 +84,7 @@ impl NodeProcess {
         Self {
             spec,
             machine: None,
+            is_bare: false,
             running: None,
         }
     }
@@ -102,6 +105,11 @@ impl NodeProcess {
     /// Uses the program `binary` from the next start on.
     pub fn set_binary(&mut self, binary: &Path) {
         binary.clone_into(&mut self.spec.binary);
+    }
+
+    /// Leaves out the parts that the program adds, from the next start on.
+    pub(crate) const fn set_bare(&mut self) {
+        self.is_bare = true;
     }
 
     /// Process id, if the process runs.
@@ -157,6 +165,7 @@ impl NodeProcess {
             .arg("--config")
             .arg(&self.spec.config)
             .arg("--end-with-stdin")
+            .args(self.is_bare.then_some("--bare"))
             .stdin(Stdio::piped())
             .stdout(log.try_clone()?)
             .stderr(log);

@@ -188,7 +188,8 @@ impl Drop for Entry {
 }
 
 /// Message of a panic.
-fn panic_text(panic: &(dyn Any + Send)) -> &str {
+#[must_use]
+pub fn panic_text(panic: &(dyn Any + Send)) -> &str {
     let formatted = panic.downcast_ref::<String>().map(String::as_str);
     let text = formatted.or_else(|| panic.downcast_ref::<&str>().copied());
     text.unwrap_or("no message")

@@ -22,7 +22,7 @@ pub(crate) fn run(keep: bool, out: &mut Output) -> Result<(), Failure> {
     block_on(async {
         let mut stop = signal::Stop::listen()?;
         stop.watch_terminal()?;
-        let started = Harness::start(options).map_err(|error| Failure::other(&error));
+        let started = Harness::start_bare(options).map_err(|error| Failure::other(&error));
         let mut harness = started?;
         let outcome = tokio::select! {
             biased;

@@ -1,6 +1,6 @@
 //! Log output on standard error.
 
-use std::{fmt::Display, io::IsTerminal as _};
+use std::io::IsTerminal as _;
 
 use rivven_types::codes;
 use tracing::Level;
@@ -29,7 +29,7 @@ pub(crate) fn start_for_command() -> Result<(), Failure> {
 
 /// Starts logging with the filter of the configuration, and returns a function that replaces the filter.
 ///
-/// Only the binary does this: a library leaves the choice of a subscriber to its user.
+/// A program that has installed a subscriber of its own keeps it, and then chooses the filter itself.
 pub(super) fn start(format: LogFormat, configured: Option<&str>) -> Result<ReplaceFilter, Failure> {
     let (filter, handle) = reload::Layer::new(filter(configured)?);
     let lines = fmt::layer()
@@ -43,8 +43,12 @@ pub(super) fn start(format: LogFormat, configured: Option<&str>) -> Result<Repla
         LogFormat::Json => lines.json().boxed(),
     };
     let subscriber = tracing_subscriber::registry().with(filter).with(lines);
-    subscriber.try_init().map_err(not_started)?;
-    Ok(Box::new(move |filter| handle.reload(filter).map_err(not_started)))
+    // A refused subscriber is dropped, which the handle notices.
+    let _ = subscriber.try_init();
+    Ok(Box::new(move |filter| match handle.reload(filter) {
+        Err(error) if !error.is_dropped() => Err(Failure::new(codes::LOG_NOT_STARTED, error)),
+        _ => Ok(()),
+    }))
 }
 
 /// Log filter from the environment, else from the configuration, else the default.
@@ -84,10 +88,6 @@ fn parse(text: &str) -> Result<Targets, String> {
 fn is_module_path(text: &str) -> bool {
     let is_allowed = |char: char| char.is_alphanumeric() || matches!(char, '_' | ':' | '-');
     !text.is_empty() && text.chars().all(is_allowed)
-}
-
-fn not_started(error: impl Display) -> Failure {
-    Failure::new(codes::LOG_NOT_STARTED, error)
 }
 
 #[cfg(test)]

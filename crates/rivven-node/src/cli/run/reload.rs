@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use rivven_admin::{AdminToken, Startup};
-use rivven_cluster::ClusterConfig;
+use rivven_cluster::{ClusterConfig, configuration::Sections};
 use tracing::{error, info, warn};
 
 use super::{config, log};
@@ -18,6 +18,8 @@ pub(crate) struct Reload {
     args: RunArgs,
     /// Configuration that the node runs with.
     running: ClusterConfig,
+    /// Sections that the program has started with.
+    sections: Sections,
     replace_filter: log::ReplaceFilter,
 }
 
@@ -27,12 +29,14 @@ impl Reload {
         hangup: Hangup,
         args: RunArgs,
         running: ClusterConfig,
+        sections: Sections,
         replace_filter: log::ReplaceFilter,
     ) -> Self {
         Self {
             hangup,
             args,
             running,
+            sections,
             replace_filter,
         }
     }
@@ -60,10 +64,11 @@ impl Reload {
     }
 
     fn configuration(&mut self) -> Result<(), Failure> {
-        let next = config::load(&self.args)?;
+        let (next, sections) = config::load_with_sections(&self.args)?;
         (self.replace_filter)(log::filter(next.log.as_deref())?)?;
         self.running.log.clone_from(&next.log);
-        let waiting = self.running.changed_settings(&next);
+        let mut waiting = self.running.changed_settings(&next);
+        waiting.extend(self.sections.changed(&sections));
         if !waiting.is_empty() {
             let settings = waiting.join(", ");
             warn!(settings, "changed settings need a restart of the node");
