@@ -1,6 +1,7 @@
 //! Sessions, in which a proposal is applied exactly once.
 
 mod exactly_once;
+mod pool;
 
 use std::{
     collections::BTreeSet,
@@ -23,6 +24,8 @@ use crate::{
     Client, ProposalId,
     submit::{Proposer, proposal::ProposeOptions},
 };
+
+pub use self::pool::SessionPool;
 
 /// Maximum number of attempts to open a session while the outcome is unknown.
 const OPEN_ATTEMPTS: u32 = 4;
@@ -66,6 +69,8 @@ pub struct Submitter {
     proposer: Arc<dyn Proposer + Send>,
     /// Time limit for opening, renewing and closing a session.
     timeout: Duration,
+    /// See [`Self::holding`].
+    _held: Option<Arc<dyn Send + Sync>>,
 }
 
 impl fmt::Debug for Submitter {
@@ -82,7 +87,20 @@ impl Submitter {
 
     /// Creates a submitter, which keeps `proposer` alive.
     pub fn new(proposer: Arc<dyn Proposer + Send>, timeout: Duration) -> Self {
-        Self { proposer, timeout }
+        Self {
+            proposer,
+            timeout,
+            _held: None,
+        }
+    }
+
+    /// Keeps `guard` until the submitter is dropped, for example to make a shutdown wait for its requests.
+    #[must_use]
+    pub fn holding(self, guard: impl Send + Sync + 'static) -> Self {
+        Self {
+            _held: Some(Arc::new(guard)),
+            ..self
+        }
     }
 
     /// Opens a session that expires when it was not used for `ttl`.

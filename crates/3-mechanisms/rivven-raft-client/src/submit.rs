@@ -133,16 +133,28 @@ pub(crate) fn submit(
     proposal: Proposal,
     within: Duration,
 ) -> BoxFuture<'_, ProposeResult> {
+    async move {
+        submit_counted(proposer, proposal, Instant::now() + within, within)
+            .await
+            .0
+    }
+    .boxed()
+}
+
+/// Like [`submit`]. Also returns whether an attempt before the last one may have applied the proposal.
+pub(crate) async fn submit_counted(
+    proposer: &dyn Proposer,
+    proposal: Proposal,
+    deadline: Instant,
+    within: Duration,
+) -> (ProposeResult, bool) {
     let proposal = match proposer.client() {
         Some(client) => proposal.of_client(&client),
         None => proposal,
     };
-    async move {
-        let deadline = Instant::now() + within;
-        let outcomes = submit_group(proposer, &[proposal], deadline, within).await;
-        outcomes.into_iter().next().unwrap_or_else(|| Err(lost()))
-    }
-    .boxed()
+    let (outcomes, is_repeated) = submit_group(proposer, &[proposal], deadline, within).await;
+    let outcome = outcomes.into_iter().next().unwrap_or_else(|| Err(lost()));
+    (outcome, is_repeated)
 }
 
 pub(crate) fn lost() -> ProposeError {
@@ -182,7 +194,7 @@ pub(crate) fn submit_many(
         while !rest.is_empty() {
             let (group, behind) = rest.split_at_checked(fitting(rest)).unwrap_or((rest, &[]));
             rest = behind;
-            let outcome = submit_group(proposer, group, deadline, within).await;
+            let (outcome, _) = submit_group(proposer, group, deadline, within).await;
             let failed = outcome.iter().find_map(|outcome| match outcome {
                 Err(error) if !matches!(error, ProposeError::Refused(_)) => Some(error.to_string()),
                 _ => None,
@@ -222,29 +234,31 @@ fn fitting(proposals: &[Proposal]) -> usize {
     fits.count().max(1)
 }
 
-/// Submits proposals that fit into one message, and returns the outcome of each.
+/// Submits proposals that fit into one message, and returns the outcome of each. Also returns whether an attempt with an
+/// unknown outcome was repeated.
 async fn submit_group(
     proposer: &dyn Proposer,
     group: &[Proposal],
     deadline: Instant,
     within: Duration,
-) -> Vec<ProposeResult> {
+) -> (Vec<ProposeResult>, bool) {
     let all = |error: ProposeError| vec![Err(error); group.len()];
     let Some(_permits) = Proposal::admit(group, proposer.limits()) else {
-        return all(ProposeError::Overloaded);
+        return (all(ProposeError::Overloaded), false);
     };
     let mut attempts = Attempts::new(group.iter().all(Proposal::can_repeat));
     loop {
         match proposer.attempt(group, deadline).await {
-            Err(down) => return all(attempts.down(down.into())),
+            Err(down) => return (all(attempts.down(down.into())), attempts.tried),
             Ok(attempt) => {
                 if let Some(outcomes) = attempts.settle(attempt) {
-                    return outcomes;
+                    return (outcomes, attempts.tried);
                 }
             }
         }
         if !may_retry(deadline).await {
-            return all(attempts.expired(within));
+            let is_repeated = attempts.tried;
+            return (all(attempts.expired(within)), is_repeated);
         }
     }
 }
@@ -359,8 +373,8 @@ impl Attempts {
                 self.tried = true;
                 self.cause.clone_from(cause);
             }
-            // These errors mean that this attempt did nothing; an earlier one may have been applied.
-            [Err(error @ (ProposeError::Overloaded | ProposeError::Refused(_)))] if self.tried => {
+            // Other errors mean that this attempt did nothing; an earlier one may have been applied.
+            [Err(error)] if self.tried => {
                 self.cause = error.to_string();
             }
             _ => return Some(outcomes),

@@ -119,7 +119,8 @@ impl OwnSession<'_> {
     async fn run_in_assigned_session(&mut self) -> ProposeResult {
         let opened = open(self.client, self.ttl(Duration::ZERO), self.time_left()).await;
         self.session = opened.map_err(|error| self.with_whole_wait(error))?;
-        let proposal = self.proposal.in_session(self.session);
+        let session = self.session;
+        let proposal = self.proposal.with_id(ProposalId { session, seq: 1 });
         let written = submit(self.client, proposal, self.time_left()).await;
         self.close().await;
         written

@@ -159,10 +159,10 @@ impl Proposal {
         }
     }
 
-    /// The first proposal of one session, as the first of `session`.
-    pub(crate) fn in_session(&self, session: SessionId) -> Self {
+    /// The same proposal of a session, with another id.
+    pub(crate) fn with_id(&self, ProposalId { session, seq }: ProposalId) -> Self {
         let command = SessionTag::decode(&self.body).map(|(_, command)| command);
-        let tag = SessionTag { session, seq: 1 }.encode();
+        let tag = SessionTag { session, seq }.encode();
         Self {
             body: [&tag[..], &command.unwrap_or_default()].concat().into(),
             ..self.clone()
