@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use rivven_partition::TopicId;
-use rivven_transport::{CallCtx, CallError, Method, Rejection, methods};
+use rivven_transport::{CallChain, CallCtx, CallError, Method, Rejection, call_key, methods};
 use rivven_transport_rpc::internal::failures;
 use rivven_types::{Explanation, codes, internal::encoding};
 use tokio::time::sleep;
@@ -62,8 +62,9 @@ impl Requester {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
+        let chain = CallChain::current().with_key(call_key(M::NAME, M::key(request).as_ref()));
         let attempt = || self.call_owner_at_most_once::<M>(set, request, ctx);
-        self.repeat_if_idempotent::<M, _>(ctx, attempt).await
+        chain.scope(self.repeat_if_idempotent::<M, _>(ctx, attempt)).await
     }
 
     async fn call_owner_at_most_once<M: OwnerMethod>(

@@ -1,6 +1,7 @@
 //! Calls: context, deadline, and errors that say whether the peer may have acted.
 
 pub(crate) mod attempts;
+pub(crate) mod chain;
 pub(crate) mod check;
 pub(crate) mod deadline;
 pub mod failures;
@@ -101,11 +102,16 @@ pub(crate) fn encode_answer(
 ) -> Result<Bytes, Rejection> {
     let body = encoding::to_vec(answer)
         .map_err(|error| Rejection::new(codes::MALFORMED_RESPONSE, format!("{name}: {error}")))?;
+    limit_answer(name, what, body.into(), limit)
+}
+
+/// Like [`encode_answer`], for an answer that is encoded already.
+pub(crate) fn limit_answer(name: &str, what: &str, body: Bytes, limit: usize) -> Result<Bytes, Rejection> {
     if body.len() > limit {
         let text = format!("{name}: {what}{} bytes, the limit is {limit}", body.len());
         return Err(Rejection::new(codes::RESPONSE_TOO_LARGE, text));
     }
-    Ok(body.into())
+    Ok(body)
 }
 
 fn unreachable(node: NodeId) -> String {
@@ -216,8 +222,8 @@ explain! {
             MAYBE_EXECUTED("the call to node {node} was interrupted: {cause}"),
         Self::Deadline => DEADLINE("no response before the deadline"),
         Self::Overloaded { node } => OVERLOADED(
-                "too many calls in flight to node {node} (the fixed limit is {} of a class, and {} that \
-                 wait)",
+                "too many calls in flight to node {node} (the fixed limit is {} of one method and key, and \
+                 {} that wait)",
                 crate::limits::MAX_IN_FLIGHT,
                 crate::limits::MAX_WAITING,
             ),

@@ -4,10 +4,13 @@ pub use crate::{
     call::{
         attempts::FailedAttempts,
         failures,
-        limits::{CallLimits, Waiting},
+        limits::{CallLimits, CallOrigin, CallPermit, Load, Waiting, WaitingCalls},
     },
     limits::{IDLE_TIMEOUT, MAX_IN_FLIGHT, MAX_WAITING, keyed::KeyedLimits, pause::PauseLimit},
-    method::max_frame,
+    method::{
+        header::{CallHeader, runs_program},
+        max_frame,
+    },
     metrics::{CallMetrics, CallSide, MAX_LABELLED_PEERS, OpenMetrics, SealMetrics, events::Dialler},
     network::tls::AcceptTls,
     stream::{

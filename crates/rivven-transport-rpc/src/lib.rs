@@ -18,7 +18,9 @@ mod stream;
 mod task;
 mod udp;
 
-pub use call::{CallCtx, CallError, Caller, Outcome, check::PeerVerdict, trace::TraceContext};
+pub use call::{
+    CallCtx, CallError, Caller, Outcome, chain::CallChain, check::PeerVerdict, trace::TraceContext,
+};
 pub use fault::{FaultLayer, FaultProfile, FaultStats};
 pub use limits::{MAX_CALL_TIME, fair::Source};
 pub use memory::{LinkProfile, MemoryNetwork, MemoryNetworkError, MemorySocket, MemoryStats};
@@ -45,8 +47,9 @@ pub use {
         fair::{FairLimit, FairPermit, FairShare},
         flow::{FlowControl, FlowPermit},
     },
-    method::CalledPartition,
+    method::{CalledPartition, header::call_key},
     network::tls::{ByteStream, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer, TlsServer},
+    router::program_calls::outcomes::{FailingHandler, HandlerReport},
     task::supervisor::{Supervisor, TaskFailure, panic_text},
     udp::{bind_udp, connect_udp, plain_addr},
 };

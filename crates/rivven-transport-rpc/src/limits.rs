@@ -10,18 +10,14 @@ use std::time::Duration;
 /// Longest code and longest message of a rejection, in bytes; longer ones are cut.
 pub(crate) const MAX_REJECTION_TEXT: usize = 4 << 10;
 
-/// Calls in flight to one peer in one class; further ones wait.
+/// Calls of one method and key in flight to one peer; further ones wait.
 pub const MAX_IN_FLIGHT: usize = 256;
 
-/// Further calls in flight that only the methods of this project may make, so that the calls of a program cannot hold
-/// up heartbeats, reads and renewals.
+/// Calls that the methods of this project may have in flight together, beyond [`MAX_IN_FLIGHT`].
 pub(crate) const RESERVED_IN_FLIGHT: usize = 32;
 
-/// Lowest id of the methods of a program.
-pub(crate) const FIRST_PROGRAM_METHOD: u16 = 0x8000;
-
-/// Calls of one class that may wait for a free slot, or for a connection to one peer; further ones are
-/// refused as overloaded.
+/// Calls of one method and key that may wait for a permit, and calls that may wait for a connection to one peer; further
+/// ones are refused as overloaded. More calls of handlers may wait.
 pub const MAX_WAITING: usize = 1_024;
 
 /// Time without a packet after which a connection is considered lost.

@@ -2,6 +2,7 @@
 
 pub(crate) mod declaration;
 pub mod decode;
+pub(crate) mod header;
 pub(crate) mod rejection;
 
 use serde::{Serialize, de::DeserializeOwned};
@@ -55,7 +56,8 @@ impl Class {
 pub trait Method: Send + Sync + 'static {
     /// Id on the wire; never reused for another method.
     const ID: u16;
-    /// Name in logs and metrics. For an id from `0x8000` up, caller and handler must agree on the name.
+    /// Name in logs and metrics. For an id from `0x8000` up, caller and handler must agree on the name, and methods of
+    /// different names may share the id.
     const NAME: &'static str;
     /// Traffic class.
     const CLASS: Class;
@@ -151,22 +153,23 @@ macro_rules! methods {
 
 /// Largest frame of a class in bytes, header included; checked before any allocation.
 pub const fn max_frame(class: Class) -> usize {
-    match class {
-        Class::Control => 1 << 20,
-        Class::Raft | Class::Client => 8 << 20,
-        // A snapshot chunk of 1 MiB with its framing.
-        Class::Bulk => (1 << 20) + (64 << 10),
-    }
+    max_body(class) + HEAD_ROOM
 }
 
 /// Bytes reserved for the header of a frame, trace context included.
-const HEAD_ROOM: usize = 64;
+const HEAD_ROOM: usize = 80;
 
 /// Longest request or response of `class` in bytes, a frame without its header: 1 MiB less 64 bytes for
 /// Control, 8 MiB less 64 for Raft and Client, 1 MiB and 64 KiB less 64 for Bulk.
 #[must_use]
 pub const fn max_body(class: Class) -> usize {
-    max_frame(class) - HEAD_ROOM
+    let frame_of_version_2 = match class {
+        Class::Control => 1 << 20,
+        Class::Raft | Class::Client => 8 << 20,
+        // A snapshot chunk of 1 MiB with its framing.
+        Class::Bulk => (1 << 20) + (64 << 10),
+    };
+    frame_of_version_2 - 64
 }
 
 /// Whether `id` belongs to a handler of another name, which is logged.
@@ -205,6 +208,12 @@ pub struct MethodSpec {
     pub strangers: bool,
     /// Partition that the called node must lead, for a call by `call_leader`. It belongs to one call, not to the method.
     pub partition: Option<CalledPartition>,
+    /// Hash of the key that one call is about. The calls of one key have their own limits.
+    pub key: Option<u32>,
+    /// Number of calls that wait for one call, in its [`CallChain`](crate::CallChain).
+    pub depth: u8,
+    /// Checksum of the types in the request of one call. A receiver that reads other types refuses the call.
+    pub shape: Option<u32>,
 }
 
 /// Partition whose leader a call is meant for. Any other node refuses the call before its handler begins.
@@ -242,6 +251,9 @@ impl MethodSpec {
             after_expiry: M::AFTER_EXPIRY,
             strangers: M::WITHOUT_CERTIFICATE,
             partition: None,
+            key: None,
+            depth: 0,
+            shape: None,
         }
     }
 
@@ -249,8 +261,6 @@ impl MethodSpec {
     /// methods of this project, whose ids are unique.
     #[must_use]
     pub fn name_hash(&self) -> Option<u32> {
-        // FNV-1a with 32 bits.
-        let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-        (self.id >= FIRST_PROGRAM_ID).then(|| self.name.bytes().fold(0x811c_9dc5, step))
+        (self.id >= FIRST_PROGRAM_ID).then(|| header::hash(self.name.bytes()))
     }
 }

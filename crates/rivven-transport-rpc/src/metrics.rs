@@ -5,7 +5,7 @@
 //! `cargo xtask tidy` compares `docs/operating/metrics.md` with [`METRICS`].
 //!
 //! The number of series is limited: only [`MAX_LABELLED_PEERS`] peers have their own series, and every other
-//! label has a fixed set of values.
+//! label has a fixed set of values, or names a method of the program.
 
 pub(crate) mod events;
 mod names;
@@ -22,8 +22,8 @@ use tokio::time::Instant;
 
 use crate::{CallError, Class};
 use names::{
-    CALL_SECONDS, CALLS, CALLS_STARTED, DROPPED, OPENED, OPENED_BYTES, RECEIVED_BYTES, SEALED, SEALED_BYTES,
-    SENT_BYTES, SERVED, SERVED_SECONDS, SERVED_STARTED, describe,
+    CALL_SECONDS, CALLS, CALLS_STARTED, DROPPED, HANDLER_CALLS, OPENED, OPENED_BYTES, RECEIVED_BYTES, SEALED,
+    SEALED_BYTES, SENT_BYTES, SERVED, SERVED_SECONDS, SERVED_STARTED, describe,
 };
 
 pub use names::METRICS;
@@ -243,6 +243,38 @@ const fn outcome(error: &CallError) -> &'static str {
         CallError::Removed { .. } => codes::MEMBER_REMOVED.as_str(),
         CallError::Revoked { .. } => codes::CERTIFICATE_REVOKED.as_str(),
         CallError::Incompatible { .. } => codes::INCOMPATIBLE.as_str(),
+    }
+}
+
+/// Metrics of one method of a program.
+#[derive(Debug)]
+pub(crate) struct HandlerMetrics {
+    method: &'static str,
+    /// Created with the first answer. Other outcomes are rare, so their counters are looked up each time.
+    answered: OnceLock<Counter>,
+}
+
+impl HandlerMetrics {
+    pub(crate) const fn new(method: &'static str) -> Self {
+        Self {
+            method,
+            answered: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn answered(&self) {
+        self.answered
+            .get_or_init(|| self.counter("answered"))
+            .increment(1);
+    }
+
+    pub(crate) fn unanswered(&self, outcome: &'static str) {
+        self.counter(outcome).increment(1);
+    }
+
+    fn counter(&self, outcome: &'static str) -> Counter {
+        let method = self.method;
+        counter!(HANDLER_CALLS, "method" => method, "outcome" => outcome)
     }
 }
 

@@ -24,7 +24,7 @@ use self::link_fault::LinkFault;
 use crate::{
     CallCtx, CallError, Class, LinkEstimate, LocalIdentity, MAX_CALL_TIME, Method, MethodSpec, PathStats,
     PeerIdentity, PeerVerdict, Rejection, TlsServer, TraceContext, TransferPipe, TransferSpec,
-    call::{failures, long_polls::LongPolls},
+    call::{chain::CallChain, failures, long_polls::LongPolls},
     identity::{PresentedCertificate, Revocations},
     limits::pause::PauseLimit,
     method::{CalledPartition, FIRST_PROGRAM_ID},
@@ -183,6 +183,12 @@ pub trait Network: Send + Sync + 'static {
     fn shutdown(&self, grace: Duration) -> BoxFuture<'_, ()>;
 }
 
+/// Encoded request, with its [`MethodSpec::shape`].
+struct Encoded {
+    body: Bytes,
+    shape: Option<u32>,
+}
+
 type CalleeCheck = dyn Fn(&Transport, NodeId, &'static str, Instant) -> PeerVerdict<CallError> + Send + Sync;
 
 /// Handle to a [`Network`] for typed calls to peers. Cheap to clone; clones share the network.
@@ -319,16 +325,20 @@ impl Transport {
         spec.partition = partition.filter(|_| is_of_program);
         spec.id = spec.id.wrapping_add(self.id_offset);
         let encode = |request: &M::Request| {
-            encoding::to_vec(request).map_err(|error| CallError::NotSent {
+            let body = encoding::to_vec(request).map_err(|error| CallError::NotSent {
                 cause: format!("{}: cannot encode: {error}", spec.name),
+            })?;
+            Ok::<_, CallError>(Encoded {
+                body: body.into(),
+                shape: None,
             })
         };
-        let body = encode(request)?;
+        let encoded = encode(request)?;
         // A call to this node takes no slot.
         let prompt = M::without_wait(request).filter(|_| to != self.local().node);
         let response = match prompt.map(|prompt| encode(&prompt)).transpose()? {
-            None => self.call_encoded(to, spec, body, ctx).await,
-            Some(prompt) => Box::pin(self.long_poll(to, spec, body, prompt, ctx)).await,
+            None => self.call_encoded(to, spec, encoded, ctx).await,
+            Some(prompt) => Box::pin(self.long_poll(to, spec, encoded, prompt, ctx)).await,
         };
         let response = match is_of_program {
             true => response.map_err(failures::for_program)?,
@@ -341,19 +351,34 @@ impl Transport {
         })
     }
 
+    /// Calls the method `spec` of a program with a request that is encoded already.
+    #[doc(hidden)]
+    pub async fn call_bytes(
+        &self,
+        to: NodeId,
+        spec: MethodSpec,
+        body: Bytes,
+        ctx: CallCtx,
+    ) -> Result<Bytes, CallError> {
+        let shape = spec.shape;
+        let response = self.call_encoded(to, spec, Encoded { body, shape }, ctx).await;
+        response.map_err(failures::for_program)
+    }
+
     /// Sends `body` if it may wait at the peer, and `prompt` otherwise; see [`Method::without_wait`].
     async fn long_poll(
         &self,
         to: NodeId,
         spec: MethodSpec,
-        body: Vec<u8>,
-        prompt: Vec<u8>,
+        body: Encoded,
+        prompt: Encoded,
         ctx: CallCtx,
     ) -> Result<Bytes, CallError> {
-        if let Some(_permits) = self.long_polls.try_hold(to, spec.id) {
+        let method = (spec.id, spec.name_hash());
+        if let Some(_permits) = self.long_polls.try_hold(to, method) {
             return self.call_encoded(to, spec, body, ctx).await;
         }
-        let _permit = self.long_polls.replace(to, spec.id, ctx.deadline).await?;
+        let _permit = self.long_polls.replace(to, method, ctx.deadline).await?;
         self.call_encoded(to, spec, prompt, ctx).await
     }
 
@@ -361,19 +386,21 @@ impl Transport {
     async fn call_encoded(
         &self,
         to: NodeId,
-        spec: MethodSpec,
-        body: Vec<u8>,
+        mut spec: MethodSpec,
+        Encoded { body, shape }: Encoded,
         ctx: CallCtx,
     ) -> Result<Bytes, CallError> {
         if let Some(Rejection { message: cause, .. }) = failures::refuse_len(&spec, body.len()) {
             return Err(CallError::NotSent { cause });
         }
+        spec.shape = shape;
+        CallChain::join(&mut spec);
         let ctx = CallCtx {
             deadline: ctx.deadline.min(Instant::now() + MAX_CALL_TIME),
             trace: ctx.trace.or_else(|| TraceContext::for_call(spec.class)),
         };
         let begun = self.calls.begin(to, spec.class, body.len());
-        match self.call_checked(to, spec, body.into(), ctx).await {
+        match self.call_checked(to, spec, body, ctx).await {
             Ok(response) => {
                 begun.answered(response.len());
                 if spec.class == Class::Control {

@@ -3,14 +3,17 @@
 pub mod admission;
 pub(crate) mod claim;
 mod dispatch;
-mod program_calls;
+pub(crate) mod program_calls;
 pub(crate) mod refused;
 
 use std::{
     collections::BTreeMap,
     fmt,
     future::ready,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use arc_swap::ArcSwap;
@@ -22,15 +25,15 @@ use tracing::error;
 use self::{
     admission::{Admission, Cost},
     claim::Claims,
-    program_calls::{ProgramCalls, until_cut},
+    program_calls::{ProgramCalls, outcomes::HandlerReport},
     refused::RefusalObserver,
 };
 use crate::{
     Caller, Lifecycle, Method, MethodSpec, Offered, PeerVerdict, Refused, Rejection, TaskGroup, Transfer,
-    call::{check::CallerCheck, encode_answer},
+    call::{check::CallerCheck, encode_answer, limit_answer},
     decode,
     identity::{Role, Roles},
-    method::{CalledPartition, FIRST_PROGRAM_ID, declaration::refuse_ungranted, is_taken},
+    method::{CalledPartition, FIRST_PROGRAM_ID, declaration::refuse_ungranted, header::MethodKey, is_taken},
     metrics::{CallMetrics, CallSide},
     stream::Handlers,
 };
@@ -43,7 +46,10 @@ type Answer = BoxFuture<'static, Result<Bytes, Rejection>>;
 /// Refusal by a guard of the library, or else the result of the handler behind that guard.
 type Guarded<T> = Result<Result<T, Rejection>, Rejection>;
 
-type Handler = Arc<dyn Fn(Caller, Bytes) -> Answer + Send + Sync>;
+/// Gets the caller, the request, and its [`MethodSpec::shape`].
+type Handler = Arc<dyn Fn(Caller, Bytes, Option<u32>) -> Answer + Send + Sync>;
+
+type Table = BTreeMap<MethodKey, Entry>;
 
 type LeaderCheck = Box<dyn Fn(CalledPartition) -> Result<(), Rejection> + Send + Sync>;
 
@@ -63,7 +69,7 @@ struct Entry {
 /// `unknown-method`, and callers may retry.
 #[derive(Clone)]
 pub struct Router {
-    table: Arc<ArcSwap<BTreeMap<u16, Entry>>>,
+    table: Arc<ArcSwap<Table>>,
     admission: Admission,
     served: Arc<CallMetrics>,
     transfers: Handlers,
@@ -72,6 +78,7 @@ pub struct Router {
     check: CallerCheck,
     leader_check: Arc<OnceLock<LeaderCheck>>,
     program_calls: Arc<ProgramCalls>,
+    is_starting: Arc<AtomicBool>,
     /// Added to the id of every method and transfer that is registered through this handle.
     id_offset: u16,
 }
@@ -88,6 +95,7 @@ impl Default for Router {
             check: CallerCheck::default(),
             leader_check: Arc::default(),
             program_calls: Arc::default(),
+            is_starting: Arc::default(),
             id_offset: 0,
         }
     }
@@ -118,8 +126,8 @@ impl Router {
     ///
     /// The caller gets an error of the handler with an unknown outcome; see [`Rejection`].
     ///
-    /// If a method of another name has the id already, that one stays and an error is logged. Calls of `M` then fail with
-    /// `unknown-method`. [`Self::unregister`] frees an id.
+    /// Methods of a program differ by their id and the hash of their name. If another method has both already, that one
+    /// stays and an error is logged.
     pub fn register<M, F, Fut>(&self, handler: F)
     where
         M: Method,
@@ -138,52 +146,46 @@ impl Router {
         F: Fn(Caller, M::Request) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Guarded<M::Response>> + Send + 'static,
     {
-        let mut spec = MethodSpec::of::<M>();
-        if self.id_offset > 0 {
-            (spec.id, spec.roles) = (spec.id.wrapping_add(self.id_offset), Roles::NODE);
-        }
-        if is_taken(spec.id, spec.name, self.spec(spec.id).map(|known| known.name)) {
+        let mut spec = self.shifted_spec(MethodSpec::of::<M>());
+        if is_taken(spec.id, spec.name, self.holder(&spec)) {
             return;
         }
         let declared = M::DECLARATION.map(|declaration| declaration.cost);
         let cost = cost_for_clients(&mut spec, declared);
+        let (name, max_response) = (spec.name, spec.max_response);
         let handler = Arc::new(handler);
-        let program_calls = Arc::clone(&self.program_calls);
-        let erased: Handler = Arc::new(move |caller, body| {
+        let program = (M::ID >= FIRST_PROGRAM_ID).then(|| self.program_calls.method(name, M::RUNS_TO_END));
+        let erased: Handler = Arc::new(move |caller, body, _shape| {
             let handler = Arc::clone(&handler);
-            let program_calls = (M::ID >= FIRST_PROGRAM_ID).then(|| Arc::clone(&program_calls));
+            let program = program.clone();
             Box::pin(async move {
-                let request = decode::prefix(&body).map_err(|error| {
-                    Rejection::new(codes::MALFORMED_REQUEST, format!("{}: {error}", spec.name))
-                })?;
+                let len = body.len();
+                let request: M::Request = decode::prefix(&body)
+                    .map_err(|error| Rejection::new(codes::MALFORMED_REQUEST, format!("{name}: {error}")))?;
                 // Freed early: the body may share memory with a larger received buffer.
                 drop(body);
-                let encode = move |response: Result<M::Response, Rejection>| {
-                    encode_answer(spec.name, "", &response?, spec.max_response)
-                };
+                let encode = move |response: M::Response| encode_answer(name, "", &response, max_response);
                 let refusal =
                     M::DECLARATION.and_then(|declaration| declaration.refusal(&request, &caller.rights));
                 if let Some(refusal) = refusal {
-                    return encode(refusal);
+                    return encode(refusal?);
                 }
-                let Some(calls) = program_calls else {
-                    return encode(handler(caller, request).await?);
+                let Some(program) = program else {
+                    return encode(handler(caller, request).await??);
                 };
-                let work = calls.admit(spec.name, &caller, M::without_wait(&request).is_some())?;
+                let call = program.admit(&caller, len, M::without_wait(&request).is_some())?;
                 // The handler may act before its future does, so it is called only after the last refusal.
                 let answer = async move {
-                    let result = handler(caller, request).await?;
-                    encode(result.map_err(Rejection::of_handler))
+                    match handler(caller, request).await? {
+                        Ok(response) => encode(response).map(Ok),
+                        Err(error) => Ok::<_, Rejection>(Err(error)),
+                    }
                 };
-                let answer = until_cut(work, answer.boxed());
-                match M::RUNS_TO_END {
-                    true => calls.run_to_end(answer.boxed()).await,
-                    false => answer.await,
-                }
+                call.run(answer.boxed()).await
             })
         });
         let erased = match declared.is_none() && cost.is_some() {
-            true => self.behind_grant(spec.name, erased),
+            true => self.behind_grant(name, erased),
             false => erased,
         };
         self.insert(&Entry {
@@ -194,10 +196,60 @@ impl Router {
         });
     }
 
+    /// Like [`Self::register_guarded`], for a method of a program that runs to its end, and whose `handler` decodes and
+    /// encodes by itself.
+    ///
+    /// # Errors
+    /// Name of the method that has the id and the hash of `spec` already. It may be the name of `spec`.
+    #[doc(hidden)]
+    pub fn register_bytes(
+        &self,
+        mut spec: MethodSpec,
+        handler: impl Fn(Caller, Bytes) -> BoxFuture<'static, Guarded<Bytes>> + Send + Sync + 'static,
+    ) -> Result<(), &'static str> {
+        if let Some(holder) = self.holder(&spec) {
+            return Err(holder);
+        }
+        let cost = cost_for_clients(&mut spec, None);
+        let (name, max_response) = (spec.name, spec.max_response);
+        let handler = Arc::new(handler);
+        let program = self.program_calls.method(name, true);
+        let erased: Handler = Arc::new(move |caller, body, _shape| {
+            let handler = Arc::clone(&handler);
+            let program = Arc::clone(&program);
+            Box::pin(async move {
+                let call = program.admit(&caller, body.len(), false)?;
+                let answer = async move {
+                    match handler(caller, body).await? {
+                        Ok(response) => limit_answer(name, "", response, max_response).map(Ok),
+                        Err(error) => Ok::<_, Rejection>(Err(error)),
+                    }
+                };
+                call.run(answer.boxed()).await
+            })
+        });
+        self.insert(&Entry {
+            spec,
+            cost,
+            is_answered_early: false,
+            handler: self.behind_grant(name, erased),
+        });
+        Ok(())
+    }
+
+    /// `spec` as it is registered through this handle.
+    fn shifted_spec(&self, mut spec: MethodSpec) -> MethodSpec {
+        if self.id_offset > 0 {
+            spec.id = spec.id.wrapping_add(self.id_offset);
+            spec.roles = Roles::NODE;
+        }
+        spec
+    }
+
     /// Makes `handler` of the method `name`, which has no declaration, refuse clients that lack the grant for that name.
     fn behind_grant(&self, name: &'static str, handler: Handler) -> Handler {
         let refusals = self.refusals.clone();
-        Arc::new(move |caller: Caller, body: Bytes| -> Answer {
+        Arc::new(move |caller: Caller, body: Bytes, shape: Option<u32>| -> Answer {
             // Only methods with `Method::WITHOUT_CERTIFICATE` are reached without a role, and they are open to all.
             let client = caller.rights.sender().filter(|_| caller.role.is_some());
             if let Some(client) = client
@@ -211,23 +263,24 @@ impl Router {
                 });
                 return Box::pin(ready(Err(refusal)));
             }
-            handler(caller, body)
+            handler(caller, body, shape)
         })
     }
 
     fn insert(&self, entry: &Entry) {
         self.table.rcu(|table| {
             let mut table = BTreeMap::clone(table);
-            table.insert(entry.spec.id, entry.clone());
+            table.insert(key_of(&entry.spec), entry.clone());
             table
         });
     }
 
     /// Removes the handler of method `M`. Its calls are rejected with `unknown-method` from then on.
     pub fn unregister<M: Method>(&self) {
+        let key = key_of(&self.shifted_spec(MethodSpec::of::<M>()));
         self.table.rcu(|table| {
             let mut table = BTreeMap::clone(table);
-            table.remove(&M::ID.wrapping_add(self.id_offset));
+            table.remove(&key);
             table
         });
     }
@@ -245,7 +298,8 @@ impl Router {
         self.register::<M, _, _>(move |_caller, request| handler(state.clone(), request));
     }
 
-    /// Registers `handler` for transfers of type `T`. An id that is in use is treated as by [`Self::register`].
+    /// Registers `handler` for transfers of type `T`. If a transfer of another name has the id already, that one stays and an
+    /// error is logged.
     ///
     /// The handler inspects the header, and either refuses or accepts from an offset. Then it takes the
     /// chunks until there are no more, and returns a receipt. It may return a receipt early, or without
@@ -291,6 +345,13 @@ impl Router {
         let _ = self.program_calls.tasks.set(tasks);
     }
 
+    /// Sets whether the program still registers its methods. Meanwhile, peers get `shutting-down` for any method of a program
+    /// and any method that is not served, so that they try again or elsewhere.
+    #[doc(hidden)]
+    pub fn set_starting(&self, is_starting: bool) {
+        self.is_starting.store(is_starting, Ordering::Release);
+    }
+
     /// Removes all handlers and the check of callers, so that their captured state can be dropped.
     pub fn clear(&self) {
         self.table.store(Arc::default());
@@ -329,10 +390,53 @@ impl Router {
         self.program_calls.lifecycle.clone()
     }
 
-    /// Constants of method `id`, if it is registered.
+    /// Constants of a registered method with this `id`.
     #[must_use]
     pub fn spec(&self, id: u16) -> Option<MethodSpec> {
-        self.table.load().get(&id).map(|entry| entry.spec)
+        find(&self.table.load(), (id, None)).map(|entry| entry.spec)
+    }
+
+    /// Whether the method `spec` is registered.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn serves(&self, spec: &MethodSpec) -> bool {
+        self.holder(spec) == Some(spec.name)
+    }
+
+    /// Name of another method that keeps `spec` from being registered.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn conflict(&self, spec: &MethodSpec) -> Option<&'static str> {
+        self.holder(spec).filter(|holder| *holder != spec.name)
+    }
+
+    /// Counts of each method of a program that was ever registered, sorted by name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn handler_reports(&self) -> Vec<HandlerReport> {
+        self.program_calls.reports()
+    }
+
+    /// Name of the registered method that has the id and the hash of `spec`.
+    fn holder(&self, spec: &MethodSpec) -> Option<&'static str> {
+        self.table.load().get(&key_of(spec)).map(|entry| entry.spec.name)
+    }
+}
+
+fn key_of(spec: &MethodSpec) -> MethodKey {
+    (spec.id, spec.name_hash())
+}
+
+/// Method with this `key`. Without the hash of a name, the first method with the id.
+fn find(table: &Table, key: MethodKey) -> Option<&Entry> {
+    let (id, name_hash) = key;
+    match name_hash {
+        Some(_) => table.get(&key),
+        None => table
+            .range(key..)
+            .next()
+            .map(|(_, entry)| entry)
+            .filter(|entry| entry.spec.id == id),
     }
 }
 

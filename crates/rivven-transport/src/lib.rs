@@ -26,8 +26,8 @@ pub use quic::{BindError, Carrier, QuicKeys, QuicKeysError, QuicTransport, QuicT
 
 pub use rivven_transport_pki::{identity, issuer};
 pub use rivven_transport_rpc::{
-    AddressAnswer, CallCtx, CallError, Caller, Claim, Class, FaultLayer, FaultProfile, FaultStats, Incoming,
-    Interruption, Lifecycle, LinkEstimate, LinkFault, LinkProfile, LocalIdentity, MAX_CALL_TIME,
+    AddressAnswer, CallChain, CallCtx, CallError, Caller, Claim, Class, FaultLayer, FaultProfile, FaultStats,
+    Incoming, Interruption, Lifecycle, LinkEstimate, LinkFault, LinkProfile, LocalIdentity, MAX_CALL_TIME,
     MAX_CHUNK_BYTES, MAX_PRESENTED, MAX_TRANSFERS, MAX_WINDOW_BYTES, METRICS, MemoryNetwork,
     MemoryNetworkError, MemorySocket, MemoryStats, Method, MethodSpec, Network, Offered, Outcome, PathStats,
     PeerIdentity, PeerStatus, PeerVerdict, Refused, Rejection, Router, Source, TaskGroup, TraceContext,
@@ -46,8 +46,8 @@ pub use {
     https::TlsClient,
     quic::UdpBuffers,
     rivven_transport_rpc::{
-        ByteStream, CalledPartition, FairLimit, FairPermit, FairShare, FlowControl, FlowPermit, Supervisor,
-        TLS_HANDSHAKE_TIMEOUT, TaskFailure, TlsAccepted, TlsClientState, TlsPeer, TlsServer, bind_udp,
-        panic_text, plain_addr,
+        ByteStream, CalledPartition, FailingHandler, FairLimit, FairPermit, FairShare, FlowControl,
+        FlowPermit, HandlerReport, Supervisor, TLS_HANDSHAKE_TIMEOUT, TaskFailure, TlsAccepted,
+        TlsClientState, TlsPeer, TlsServer, bind_udp, call_key, panic_text, plain_addr,
     },
 };

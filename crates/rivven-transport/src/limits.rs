@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use rivven_transport_rpc::{
     FairShare,
-    internal::{IDLE_TIMEOUT, Ticks},
+    internal::{IDLE_TIMEOUT, Load, Ticks},
 };
-
-pub(crate) use rivven_transport_rpc::internal::MAX_IN_FLIGHT;
 
 /// Host names resolved concurrently, each on a thread that exists only while there is work.
 pub(crate) const MAX_LOOKUPS: usize = 4;
@@ -20,7 +18,7 @@ pub(crate) const MAX_CLIENT_LOOKUPS: usize = 64;
 pub(crate) const MAX_REJECTION: usize = 16 << 10;
 
 /// Number of queued frames on a call stream above which cancellations are dropped: twice the calls in flight.
-pub(crate) const MAX_QUEUED: usize = 2 * MAX_IN_FLIGHT;
+pub(crate) const MAX_QUEUED: usize = 2 * (Load::MAX_OF_CORE.calls + Load::MAX_OF_PROGRAM.calls);
 
 /// Maximum number of frames in one write.
 pub(crate) const MAX_BATCH: usize = 256;

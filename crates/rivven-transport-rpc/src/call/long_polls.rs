@@ -6,7 +6,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::{CallError, limits::keyed::KeyedLimits};
+use crate::{CallError, limits::keyed::KeyedLimits, method::header::MethodKey};
 
 /// Maximum number of long polls that wait at one peer.
 const MAX_HELD: usize = 160;
@@ -22,13 +22,13 @@ const MAX_REPLACEMENTS: usize = 32;
 #[derive(Debug, Default)]
 pub(crate) struct LongPolls {
     held: KeyedLimits<NodeId>,
-    held_of_method: KeyedLimits<(NodeId, u16)>,
-    replacements: KeyedLimits<(NodeId, u16)>,
+    held_of_method: KeyedLimits<(NodeId, MethodKey)>,
+    replacements: KeyedLimits<(NodeId, MethodKey)>,
 }
 
 impl LongPolls {
     /// Takes the permits for a long poll of `method` at `node`. Returns `None` if a limit on long polls is reached.
-    pub(crate) fn try_hold(&self, node: NodeId, method: u16) -> Option<[OwnedSemaphorePermit; 2]> {
+    pub(crate) fn try_hold(&self, node: NodeId, method: MethodKey) -> Option<[OwnedSemaphorePermit; 2]> {
         Some([
             self.held_of_method
                 .try_acquire((node, method), MAX_HELD_OF_METHOD)?,
@@ -41,7 +41,7 @@ impl LongPolls {
     pub(crate) async fn replace(
         &self,
         node: NodeId,
-        method: u16,
+        method: MethodKey,
         deadline: Instant,
     ) -> Result<OwnedSemaphorePermit, CallError> {
         let permits = self.replacements.of((node, method), MAX_REPLACEMENTS);

@@ -138,7 +138,8 @@ impl MemoryTransport {
         self.count(|usage| *usage.calls.entry(method.name).or_default() += 1);
         self.connect(to, deadline).await?;
         let limits = self.call_limits(to, method.class);
-        let _permits = limits.acquire((method.id, body.len()), deadline).await?;
+        let served = self.endpoint.router.program_load();
+        let _permit = limits.acquire(&method, body.len(), served, deadline).await?;
         // The connection may have been lost while the call waited for its permits.
         let peer = self.connect(to, deadline).await?;
         self.count(|usage| usage.connect(&self.endpoint, &peer, method.class));

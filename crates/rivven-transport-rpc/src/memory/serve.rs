@@ -12,7 +12,7 @@ use super::{
     hub::SharedHub,
     link::{Frame, Kind, SendResult},
 };
-use crate::{MethodSpec, call::failures, metrics::refused};
+use crate::{call::failures, method::header::CallHeader, metrics::refused};
 
 /// Sends a frame to `to`; it may get lost.
 ///
@@ -70,16 +70,15 @@ fn deliver(network: &SharedHub, from: NodeId, to: &Arc<Endpoint>, delivery: Deli
 
 fn start(network: &SharedHub, endpoint: &Arc<Endpoint>, request: Request) {
     let served = endpoint.in_flight.token();
+    let header = CallHeader::from(&request.method);
     let refusal = if endpoint.closing.is_cancelled() {
         Some(failures::shutting_down())
     } else {
-        let MethodSpec { id, class, .. } = request.method;
         let caller = (request.endpoint.role, false);
         let router = &endpoint.router;
-        let namesake = router.refuse_namesake(id, request.method.name_hash());
-        namesake
-            .or_else(|| router.refuse(id, class, caller, request.body.len()))
-            .or_else(|| router.refuse_as_non_leader(id, request.method.partition))
+        router
+            .refuse(header, request.method.class, caller, request.body.len())
+            .or_else(|| router.refuse_as_non_leader(header))
     };
     if let Some(rejection) = refusal {
         refused(request.method.class.name(), &rejection);
@@ -88,9 +87,10 @@ fn start(network: &SharedHub, endpoint: &Arc<Endpoint>, request: Request) {
     let network = Arc::clone(network);
     let answering = Arc::clone(endpoint);
     endpoint.tasks().spawn(async move {
-        let work = answering
-            .router
-            .dispatch(request.caller.clone(), request.method.id, request.body.clone());
+        let work = async {
+            let caller = request.caller.clone();
+            answering.router.begin(caller, header, request.body.clone()).await
+        };
         let handled = timeout_at(request.caller.deadline, AssertUnwindSafe(work).catch_unwind());
         let handled = tokio::select! {
             biased;

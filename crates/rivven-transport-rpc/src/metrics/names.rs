@@ -23,6 +23,8 @@ define_metrics! {
         "Calls of peers whose handler ended here, by outcome.";
     SERVED_SECONDS = "rivven_transport_served_seconds", Histogram, CLASS,
         "Duration of handlers that answered.";
+    HANDLER_CALLS = "rivven_transport_handler_calls_total", Counter, &["method", "outcome"],
+        "Calls of a program's methods that ended on this node: `answered`, `failed`, `panicked` or `given-up`.";
     REFUSED = "rivven_transport_refused_total", Counter, &["class", "reason"],
         "Calls and transfers of peers that were refused before their handler started, by the code of the refusal.";
     TRANSFERS = "rivven_transport_transfers_total", Counter, &["direction", "transfer", "outcome"],

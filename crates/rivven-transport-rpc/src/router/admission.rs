@@ -184,15 +184,28 @@ impl Admission {
     }
 
     /// Like [`Self::take_request`], but fails instead of waiting. Used for a request in a stream of requests, where a
-    /// wait would also delay the requests behind it, and one of those may renew a lease.
+    /// wait would also delay the requests behind it, and one of those may renew a lease. The requests with one `key` also
+    /// have a share together, over all clients.
     pub(crate) fn try_take_request(
         &self,
         client: &str,
+        key: Option<u32>,
         cost: Cost,
         len: usize,
     ) -> Result<Option<MemoryPermit>, Rejection> {
-        let take = |bytes| self.try_take(Holder::new(client, cost.tier, Purpose::Requests), bytes);
-        request_bytes(cost, len).map(take).transpose()
+        let Some(bytes) = request_bytes(cost, len) else {
+            return Ok(None);
+        };
+        let mut permit = self.try_take(Holder::new(client, cost.tier, Purpose::Requests), bytes)?;
+        if key.is_some_and(|key| !permit.try_count_for_key(key)) {
+            let cause = format!(
+                "this node has {} MiB of memory for requests and answers, and the share of this call's key is in use",
+                self.memory_limit() >> 20
+            );
+            return Err(Rejection::new(codes::OVERLOADED, cause)
+                .with_remedy("make fewer calls about this key at a time"));
+        }
+        Ok(Some(permit))
     }
 
     /// Runs the handler for a request of the sender with `rights`, within the limits of memory and quota that `cost`

@@ -6,7 +6,7 @@ use std::{
     net::SocketAddr,
     panic::AssertUnwindSafe,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     task::{self, Context, Poll},
 };
 
@@ -16,12 +16,12 @@ use rivven_types::codes;
 use tokio::time::timeout_at;
 use tracing::error;
 
-use super::{Answer, Entry, FIRST_FREE_ID, Router, admission::MemoryPermit};
+use super::{Answer, Entry, FIRST_FREE_ID, Router, admission::MemoryPermit, find};
 use crate::{
     CallError, Caller, Class, MethodSpec, Refused, Rejection, TransferPipe,
-    call::failures,
+    call::{chain::CallChain, failures, limits::Load},
     identity::{Principal, Role},
-    method::CalledPartition,
+    method::header::{CallHeader, runs_program},
     metrics::{CallInProgress, CallMetrics, refused as count_refusal},
     stream::TransferCheck,
 };
@@ -32,7 +32,7 @@ impl Router {
     /// # Errors
     /// Rejection of the handler, `unknown-method`, or `malformed-request`.
     pub async fn dispatch(&self, caller: Caller, id: u16, body: Bytes) -> Result<Bytes, Rejection> {
-        self.begin(caller, id, body).await
+        self.begin(caller, id.into(), body).await
     }
 
     /// Metrics of the calls that are served.
@@ -44,7 +44,13 @@ impl Router {
     /// Whether the handler of method `id` may compute for long. The handlers of this project never do, and never block.
     #[doc(hidden)]
     pub fn may_compute(&self, id: u16) -> bool {
-        id >= FIRST_FREE_ID
+        id >= FIRST_FREE_ID || runs_program(id)
+    }
+
+    /// Load of the program's handlers that run on this node.
+    #[doc(hidden)]
+    pub fn program_load(&self) -> Load {
+        self.program_calls.load()
     }
 
     /// Whether any registered method accepts callers with an expired certificate.
@@ -59,26 +65,34 @@ impl Router {
         self.table.load().values().any(|entry| entry.spec.strangers)
     }
 
-    /// Registered methods with [`Method::IS_ANSWERED_EARLY`].
+    /// Registered methods with [`Method::IS_ANSWERED_EARLY`]. An early answer names only an id, so this omits methods that
+    /// share theirs.
     #[doc(hidden)]
     pub fn early_methods(&self) -> Vec<MethodSpec> {
         let table = self.table.load();
         let early = table.values().filter(|entry| entry.is_answered_early);
-        early.map(|entry| entry.spec).collect()
+        let is_alone = |spec: &MethodSpec| table.keys().filter(|(id, _)| *id == spec.id).count() == 1;
+        early.map(|entry| entry.spec).filter(is_alone).collect()
     }
 
-    /// Reason to refuse a call of method `id` with `len` bytes before its body is read. `caller` is the caller's
+    /// Reason to refuse a call with `len` bytes before its body is read. `caller` is the caller's
     /// role, and whether its certificate had expired when it connected.
     #[doc(hidden)]
     pub fn refuse(
         &self,
-        id: u16,
+        header: impl Into<CallHeader>,
         class: Class,
         (role, expired): (Role, bool),
         len: usize,
     ) -> Option<Rejection> {
-        let Some(spec) = self.spec(id) else {
-            return Some(unknown_method(id));
+        let header = header.into();
+        let spec = self.spec_of(header);
+        if self.is_starting.load(Ordering::Acquire) && (spec.is_none() || runs_program(header.id)) {
+            let starting = Rejection::new(codes::SHUTTING_DOWN, "this node is starting");
+            return Some(starting.with_remedy("call another one"));
+        }
+        let Some(spec) = spec else {
+            return Some(unknown_method(header));
         };
         if spec.class != class {
             let text = format!("{} is not of class {:?}", spec.name, class);
@@ -96,25 +110,17 @@ impl Router {
         failures::refuse_len(&spec, len)
     }
 
-    /// Reason to refuse a call of method `id`, if the caller means another method. `name_hash` is
-    /// [`MethodSpec::name_hash`] of the caller's method.
+    /// Constants of the method that a call with `header` reaches.
     #[doc(hidden)]
-    pub fn refuse_namesake(&self, id: u16, name_hash: Option<u32>) -> Option<Rejection> {
-        let name_hash = name_hash?;
-        let served = self.spec(id).filter(|spec| spec.name_hash() != Some(name_hash))?;
-        let cause = format!(
-            "method {id:#06x} is `{}` here, and the call is of a method with another name",
-            served.name
-        );
-        let remedy = "give each method its own id";
-        Some(Rejection::new(codes::UNKNOWN_METHOD, cause).with_remedy(remedy))
+    pub fn spec_of(&self, header: CallHeader) -> Option<MethodSpec> {
+        find(&self.table.load(), (header.id, header.name_hash)).map(|entry| entry.spec)
     }
 
-    /// Reason to refuse a call of method `id` that is meant for the leader of `partition`. `None` for a method that is not
-    /// served, so that its caller learns of that first.
+    /// Reason to refuse a call that is meant for the leader of a partition. `None` for a method that is not served, so that
+    /// its caller learns of that first.
     #[doc(hidden)]
-    pub fn refuse_as_non_leader(&self, id: u16, partition: Option<CalledPartition>) -> Option<Rejection> {
-        let partition = partition.filter(|_| self.table.load().contains_key(&id))?;
+    pub fn refuse_as_non_leader(&self, header: CallHeader) -> Option<Rejection> {
+        let partition = header.partition.filter(|_| self.spec_of(header).is_some())?;
         self.leader_check.get()?(partition).err()
     }
 
@@ -122,16 +128,20 @@ impl Router {
     /// permit until the handler has ended.
     ///
     /// # Errors
-    /// `overloaded`: the client has its share of the memory.
+    /// `overloaded`: the client or the key of the call has its share of the memory.
     #[doc(hidden)]
     pub fn take_request(
         &self,
-        id: u16,
+        header: impl Into<CallHeader>,
         client: &Principal,
         len: usize,
     ) -> Result<Option<MemoryPermit>, Rejection> {
-        match self.table.load().get(&id).and_then(|entry| entry.cost) {
-            Some(cost) => self.admission.try_take_request(&client.name, cost, len),
+        let header = header.into();
+        let cost = find(&self.table.load(), (header.id, header.name_hash)).and_then(|entry| entry.cost);
+        match cost {
+            Some(cost) => self
+                .admission
+                .try_take_request(&client.name, header.key, cost, len),
             None => Ok(None),
         }
     }
@@ -153,66 +163,73 @@ impl Router {
         });
     }
 
-    /// Counts a call of method `id` that was refused before its handler ran, with the label `class`. Also
+    /// Counts a call that was refused before its handler ran, with the label `class`. Also
     /// [reports](Self::report_refusal) the refusal if the role of `client` does not allow the method.
     #[doc(hidden)]
     pub fn record_refused_call(
         &self,
-        id: u16,
+        header: CallHeader,
         class: &'static str,
         client: Option<&Principal>,
         rejection: &Rejection,
     ) {
         count_refusal(class, rejection);
         if let Some(client) = client.filter(|_| rejection.code == codes::ROLE_NOT_ALLOWED) {
-            let method = self.spec(id).map(|spec| spec.name);
+            let method = self.spec_of(header).map(|spec| spec.name);
             self.report_refusal(Some(&client.name), client.address, method, &rejection.code);
         }
     }
 
-    /// Prepares the execution of a handler. It starts with the first poll of the result.
+    /// Prepares the execution of a handler for a peer. It starts with the first poll of the result.
     #[doc(hidden)]
-    pub fn begin(&self, caller: Caller, id: u16, body: Bytes) -> Handling {
-        let len = body.len();
-        match self.table.load().get(&id) {
-            Some(entry) => {
-                let spec = &entry.spec;
-                let node = caller.peer.node;
-                let trace = caller.trace;
-                let handler = self
-                    .check
-                    .then(caller, spec.name, |caller| self.admitted(entry, caller, body));
-                Handling {
-                    begun: Some(self.served.begin(node, spec.class, len)),
-                    handler: match trace {
-                        Some(trace) => trace.follow((spec.name, node), handler),
-                        None => handler,
-                    },
-                }
-            }
-            None => Handling {
+    pub fn begin(&self, caller: Caller, header: CallHeader, body: Bytes) -> Handling {
+        self.begin_at(header.depth.saturating_add(1), caller, header, body)
+    }
+
+    /// Like [`Self::begin`]. The calls that a handler of a program makes have the `depth`.
+    fn begin_at(&self, depth: u8, caller: Caller, header: CallHeader, body: Bytes) -> Handling {
+        let table = self.table.load();
+        let Some(entry) = find(&table, (header.id, header.name_hash)) else {
+            return Handling {
                 begun: None,
-                handler: Box::pin(ready(Err(unknown_method(id)))),
+                chain: None,
+                handler: Box::pin(ready(Err(unknown_method(header)))),
+            };
+        };
+        let len = body.len();
+        let spec = &entry.spec;
+        let node = caller.peer.node;
+        let trace = caller.trace;
+        let key = header.key;
+        let admitted = |caller| self.admitted(entry, caller, body, header.shape);
+        let handler = self.check.then(caller, spec.name, admitted);
+        Handling {
+            begun: Some(self.served.begin(node, spec.class, len)),
+            chain: runs_program(header.id).then_some(CallChain { depth, key }),
+            handler: match trace {
+                Some(trace) => trace.follow((spec.name, node), handler),
+                None => handler,
             },
         }
     }
 
     /// Handles a call from this node to itself. As with a peer, a panic in the handler does not affect the
-    /// caller.
+    /// caller. Such a call holds no permit, so its handler has the depth of its caller.
     #[doc(hidden)]
     pub async fn call_here(
         &self,
         caller: Caller,
-        method: MethodSpec,
+        mut method: MethodSpec,
         body: Bytes,
     ) -> Result<Bytes, CallError> {
-        let namesake = self.refuse_namesake(method.id, method.name_hash());
-        if let Some(rejection) = namesake.or_else(|| self.refuse_as_non_leader(method.id, method.partition)) {
+        CallChain::join(&mut method);
+        let header = CallHeader::from(&method);
+        if let Some(rejection) = self.refuse_as_non_leader(header) {
             return Err(CallError::Rejected(rejection));
         }
         let node = caller.peer.node;
         let deadline = caller.deadline;
-        let handling = AssertUnwindSafe(self.begin(caller, method.id, body)).catch_unwind();
+        let handling = AssertUnwindSafe(self.begin_at(header.depth, caller, header, body)).catch_unwind();
         match timeout_at(deadline, handling).await {
             Ok(Ok(answer)) => answer.map_err(CallError::Rejected),
             Ok(Err(_panic)) => {
@@ -235,9 +252,9 @@ impl Router {
     }
 
     /// Answer of the handler of `entry`, within the guards of its cost if a client waits for it.
-    fn admitted(&self, entry: &Entry, caller: Caller, body: Bytes) -> Answer {
+    fn admitted(&self, entry: &Entry, caller: Caller, body: Bytes, shape: Option<u32>) -> Answer {
         let Some(cost) = entry.cost.filter(|_| caller.rights.sender().is_some()) else {
-            return (entry.handler)(caller, body);
+            return (entry.handler)(caller, body, shape);
         };
         let admission = self.admission.clone();
         let handler = Arc::clone(&entry.handler);
@@ -250,7 +267,7 @@ impl Router {
                     true => body.clone(),
                     false => std::mem::take(&mut body),
                 };
-                handler(caller.clone(), body).map(|answer| Ok::<_, Rejection>(((), answer?)))
+                handler(caller.clone(), body, shape).map(|answer| Ok::<_, Rejection>(((), answer?)))
             };
             let ((), answer) = admission
                 .serve(&caller.rights, cost, len, caller.deadline, attempt)
@@ -263,6 +280,8 @@ impl Router {
 /// Execution of a handler, with its metrics.
 pub struct Handling {
     begun: Option<CallInProgress>,
+    /// `Some` for the handler of a program.
+    chain: Option<CallChain>,
     handler: Answer,
 }
 
@@ -276,7 +295,12 @@ impl Future for Handling {
     type Output = Result<Bytes, Rejection>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let answer = task::ready!(self.handler.as_mut().poll(cx));
+        let chain = self.chain;
+        let handler = self.handler.as_mut();
+        let answer = task::ready!(match chain {
+            Some(chain) => chain.enter(|| handler.poll(cx)),
+            None => handler.poll(cx),
+        });
         if let Some(begun) = self.begun.take() {
             match &answer {
                 Ok(response) => begun.answered(response.len()),
@@ -287,9 +311,11 @@ impl Future for Handling {
     }
 }
 
-fn unknown_method(id: u16) -> Rejection {
-    Rejection::new(
-        codes::UNKNOWN_METHOD,
-        format!("method {id:#06x} is not served here"),
-    )
+fn unknown_method(header: CallHeader) -> Rejection {
+    let id = header.id;
+    let cause = match header.name_hash {
+        Some(_) => format!("no method with the id {id:#06x} and the name of this call is served here"),
+        None => format!("method {id:#06x} is not served here"),
+    };
+    Rejection::new(codes::UNKNOWN_METHOD, cause)
 }

@@ -1,9 +1,15 @@
 //! [`ProgramCalls`]: runs the handlers of a program's own methods as work of the node's [`Lifecycle`].
 
+mod abandoned;
+pub(crate) mod outcomes;
+#[cfg(test)]
+mod tests;
+
 use std::{
+    collections::BTreeMap,
     pin::Pin,
     sync::{
-        Arc, OnceLock,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicUsize, Ordering},
     },
     task::{Context, Poll},
@@ -11,18 +17,20 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
-use rivven_types::codes;
+use rivven_types::{codes, internal::lock};
 use tokio::{runtime::Handle, time::timeout};
 
-use crate::{
-    Caller, Lifecycle, MAX_CALL_TIME, Rejection, TaskGroup, Work, identity::Role, task::lifecycle::Intake,
+use self::{
+    abandoned::{Abandoned, Shares},
+    outcomes::{HandlerReport, Outcomes},
 };
-
-/// Maximum number of handlers that run on although their callers have gone. At the limit, methods with
-/// `Method::RUNS_TO_END` refuse new calls.
-const MAX_ABANDONED: usize = 4_096;
-
-type Answer = BoxFuture<'static, Result<Bytes, Rejection>>;
+use super::{Answer, Guarded};
+use crate::{
+    Caller, Lifecycle, MAX_CALL_TIME, Rejection, TaskGroup, Work,
+    call::{chain::CallChain, limits::Load},
+    identity::Role,
+    task::lifecycle::Intake,
+};
 
 /// State that the calls of all methods of a program share.
 #[derive(Default)]
@@ -30,60 +38,176 @@ pub(super) struct ProgramCalls {
     pub(super) lifecycle: Lifecycle,
     /// Tasks of the node, on which abandoned handlers run on. Without a node, they run on the current runtime.
     pub(super) tasks: OnceLock<TaskGroup>,
-    abandoned: AtomicUsize,
+    abandoned: Abandoned,
+    /// Number of the running handlers.
+    running: AtomicUsize,
+    /// Bytes of their requests.
+    running_bytes: AtomicUsize,
+    outcomes: Mutex<BTreeMap<&'static str, Arc<Outcomes>>>,
 }
 
 impl ProgramCalls {
-    /// Admits a call of the method `name`. A long poll gets no [`Work`], because a node does not wait for it.
+    /// Prepares the calls of the method `name`. All handlers with that name share their counts.
+    pub(super) fn method(self: &Arc<Self>, name: &'static str, runs_to_end: bool) -> Arc<ProgramMethod> {
+        let mut all = lock(&self.outcomes);
+        let outcomes = all.entry(name).or_insert_with(|| Arc::new(Outcomes::new(name)));
+        Arc::new(ProgramMethod {
+            name,
+            runs_to_end,
+            calls: Arc::clone(self),
+            outcomes: Arc::clone(outcomes),
+        })
+    }
+
+    pub(super) fn load(&self) -> Load {
+        let calls = self.running.load(Ordering::Relaxed);
+        Load::new(calls, self.running_bytes.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn reports(&self) -> Vec<HandlerReport> {
+        let all = lock(&self.outcomes);
+        all.iter().map(|(name, outcomes)| outcomes.report(name)).collect()
+    }
+}
+
+/// One method of a program.
+pub(super) struct ProgramMethod {
+    name: &'static str,
+    runs_to_end: bool,
+    calls: Arc<ProgramCalls>,
+    outcomes: Arc<Outcomes>,
+}
+
+impl ProgramMethod {
+    /// Admits a call whose request has `len` bytes. A long poll gets no [`Work`], because a node does not wait for it.
     pub(super) fn admit(
-        &self,
-        name: &'static str,
+        self: Arc<Self>,
         caller: &Caller,
+        len: usize,
         is_long_poll: bool,
-    ) -> Result<Option<Work>, Rejection> {
+    ) -> Result<AdmittedCall, Rejection> {
         let kind = match caller.role {
             Some(Role::Node) => Intake::CallsOfNodes,
             _ => Intake::CallsOfClients,
         };
-        let work = self.lifecycle.admit(kind, name.into()).ok_or_else(|| {
-            let cause = "this node is drained or shuts down, and takes no new calls";
-            let remedy = "call another one";
-            Rejection::new(codes::SHUTTING_DOWN, cause).with_remedy(remedy)
-        })?;
-        Ok((!is_long_poll).then_some(work))
-    }
-
-    /// Makes `handler` continue on a task of its own if the returned future is dropped.
-    pub(super) fn run_to_end(self: Arc<Self>, handler: Answer) -> Answer {
-        if self.abandoned.load(Ordering::Relaxed) >= MAX_ABANDONED {
-            let cause = format!("the fixed limit of {MAX_ABANDONED} handlers runs on without a caller");
-            let remedy = "back off, and give calls more time";
-            return std::future::ready(Err(Rejection::new(codes::OVERLOADED, cause).with_remedy(remedy)))
-                .boxed();
+        let work = self
+            .calls
+            .lifecycle
+            .admit(kind, self.name.into())
+            .ok_or_else(|| {
+                let cause = "this node is drained or shuts down, and takes no new calls";
+                let remedy = "call another one";
+                Rejection::new(codes::SHUTTING_DOWN, cause).with_remedy(remedy)
+            })?;
+        let chain = CallChain::current();
+        let shares = self.runs_to_end.then(|| Shares::of(self.name, caller, chain.key));
+        if let Some(refusal) = shares.and_then(|shares| self.calls.abandoned.refuse(shares)) {
+            return Err(refusal);
         }
-        RunsToEnd {
-            calls: self,
-            handler: Some(handler),
-        }
-        .boxed()
+        Ok(AdmittedCall {
+            running: Running::begin(self, len),
+            work: (!is_long_poll).then_some(work),
+            chain,
+            shares,
+        })
     }
 }
 
-/// Runs `handler` until it ends, or until a shutdown cuts its `work`.
-pub(super) async fn until_cut(work: Option<Work>, handler: Answer) -> Result<Bytes, Rejection> {
+/// Call that nothing refuses any more.
+pub(super) struct AdmittedCall {
+    running: Running,
+    work: Option<Work>,
+    chain: CallChain,
+    /// `Some` if the handler runs to its end.
+    shares: Option<Shares>,
+}
+
+impl AdmittedCall {
+    /// Runs `handler` until it ends, or until a shutdown cuts it.
+    pub(super) async fn run(self, handler: BoxFuture<'static, Guarded<Bytes>>) -> Result<Bytes, Rejection> {
+        let Some(shares) = self.shares else {
+            return until_cut(self.running, self.work, handler).await;
+        };
+        RunsToEnd {
+            calls: Arc::clone(&self.running.method.calls),
+            chain: self.chain,
+            shares,
+            handler: Some(until_cut(self.running, self.work, handler).boxed()),
+        }
+        .await
+    }
+}
+
+async fn until_cut(
+    running: Running,
+    work: Option<Work>,
+    handler: BoxFuture<'static, Guarded<Bytes>>,
+) -> Result<Bytes, Rejection> {
     let Some(work) = work else {
-        return handler.await;
+        return running.end(handler.await);
     };
     tokio::select! {
         biased;
-        answer = handler => answer,
+        result = handler => running.end(result),
         () = work.cut() => Err(Rejection::maybe_executed("the node shuts down, and the handler has not ended in time")),
+    }
+}
+
+/// Counts a handler as running until it is dropped.
+struct Running {
+    method: Arc<ProgramMethod>,
+    len: usize,
+    has_ended: bool,
+}
+
+impl Running {
+    fn begin(method: Arc<ProgramMethod>, len: usize) -> Self {
+        method.calls.running.fetch_add(1, Ordering::Relaxed);
+        method.calls.running_bytes.fetch_add(len, Ordering::Relaxed);
+        Self {
+            method,
+            len,
+            has_ended: false,
+        }
+    }
+
+    /// Counts the `result` of the handler, and returns the answer for its caller.
+    fn end(mut self, result: Guarded<Bytes>) -> Result<Bytes, Rejection> {
+        self.has_ended = true;
+        let outcomes = &self.method.outcomes;
+        match &result {
+            Ok(Ok(_)) => outcomes.answered(),
+            Ok(Err(error)) => outcomes.failed(&error.message),
+            Err(error)
+                if error.code == codes::RESPONSE_TOO_LARGE || error.code == codes::MALFORMED_RESPONSE =>
+            {
+                outcomes.failed(&error.message);
+            }
+            // A guard has refused or ended the call, which says nothing about the handler.
+            Err(_) => {}
+        }
+        result?.map_err(Rejection::of_handler)
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let calls = &self.method.calls;
+        calls.running.fetch_sub(1, Ordering::Relaxed);
+        calls.running_bytes.fetch_sub(self.len, Ordering::Relaxed);
+        match (self.has_ended, std::thread::panicking()) {
+            (true, _) => {}
+            (false, true) => self.method.outcomes.panicked(),
+            (false, false) => self.method.outcomes.given_up(),
+        }
     }
 }
 
 /// Handler that is polled by its call, and after that call by a task of its own.
 struct RunsToEnd {
     calls: Arc<ProgramCalls>,
+    chain: CallChain,
+    shares: Shares,
     /// `None` once the handler has returned or panicked.
     handler: Option<Answer>,
 }
@@ -112,9 +236,10 @@ impl Drop for RunsToEnd {
         let Some(tasks) = self.calls.tasks.get().cloned().or_else(of_runtime) else {
             return;
         };
-        let abandoned = Abandoned::count(&self.calls);
+        let counted = WithoutCaller::count(&self.calls, self.shares);
+        let handler = self.chain.scope(handler);
         tasks.spawn(async move {
-            let _abandoned = abandoned;
+            let _counted = counted;
             if timeout(MAX_CALL_TIME, handler).await.is_err() {
                 tracing::warn!(limit = ?MAX_CALL_TIME, "a handler without a caller has not ended, and is dropped");
             }
@@ -122,107 +247,22 @@ impl Drop for RunsToEnd {
     }
 }
 
-/// Counts one handler against [`MAX_ABANDONED`] until it is dropped.
-struct Abandoned(Arc<ProgramCalls>);
+/// Counts one handler as [`Abandoned`] until it is dropped.
+struct WithoutCaller {
+    calls: Arc<ProgramCalls>,
+    shares: Shares,
+}
 
-impl Abandoned {
-    fn count(calls: &Arc<ProgramCalls>) -> Self {
-        calls.abandoned.fetch_add(1, Ordering::Relaxed);
-        Self(Arc::clone(calls))
+impl WithoutCaller {
+    fn count(calls: &Arc<ProgramCalls>, shares: Shares) -> Self {
+        calls.abandoned.enter(shares);
+        let calls = Arc::clone(calls);
+        Self { calls, shares }
     }
 }
 
-impl Drop for Abandoned {
+impl Drop for WithoutCaller {
     fn drop(&mut self) {
-        self.0.abandoned.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use tokio::time::sleep;
-
-    use super::*;
-    use crate::{
-        BootEpoch, CallCtx, ClusterId, InstanceId, LocalIdentity, MemoryNetwork, Router, Transport, methods,
-    };
-
-    const STEP: Duration = Duration::from_secs(1);
-
-    methods! {
-        Plain = 0x8000, "plain", Client, 0 => 0, () => ();
-        Whole = 0x8001, "whole", Client, 0 => 0, () => (), crate::identity::Roles::NODE, {
-            const RUNS_TO_END: bool = true;
-        };
-        Namesake = 0x8000, "namesake", Client, 0 => 0, () => ();
-    }
-
-    /// Two nodes that serve `Plain` and `Whole`, and the number of handlers that have reached their end.
-    fn nodes(router: &Router) -> ([Transport; 2], Arc<AtomicUsize>) {
-        let ended = Arc::new(AtomicUsize::new(0));
-        let handler = async |ended: Arc<AtomicUsize>, ()| {
-            sleep(STEP).await;
-            ended.fetch_add(1, Ordering::Relaxed);
-            Ok(())
-        };
-        router.serve(Plain, &ended, handler);
-        router.serve(Whole, &ended, handler);
-        let network = MemoryNetwork::new();
-        let transports = [1, 2].map(|node| {
-            let identity = LocalIdentity {
-                cluster: ClusterId::from_bytes([1; 16]),
-                node,
-                instance: InstanceId::from_bytes([1; 16]),
-                boot_epoch: BootEpoch(1),
-            };
-            network.join(identity, router.clone()).unwrap()
-        });
-        (transports, ended)
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn only_a_method_that_asks_for_it_outlives_its_caller() {
-        let ([caller, _other], ended) = nodes(&Router::new());
-        for to in [1, 2] {
-            let ctx = || CallCtx::timeout(STEP / 2);
-            caller.call::<Plain>(to, &(), ctx()).await.unwrap_err();
-            sleep(STEP).await;
-            assert_eq!(ended.load(Ordering::Relaxed), 0);
-            caller.call::<Whole>(to, &(), ctx()).await.unwrap_err();
-            sleep(STEP).await;
-            assert_eq!(ended.swap(0, Ordering::Relaxed), 1);
-        }
-    }
-
-    /// Reaches the limit "handlers that run on without a caller".
-    #[tokio::test(start_paused = true)]
-    async fn abandoned_handlers_are_limited() {
-        let router = Router::new();
-        let ([caller, _other], _) = nodes(&router);
-        let call = || caller.call::<Whole>(1, &(), CallCtx::timeout(STEP * 2));
-        for _ in 0..MAX_ABANDONED {
-            assert!(tokio::task::unconstrained(call()).now_or_never().is_none());
-        }
-        let begun = Arc::new(AtomicUsize::new(0));
-        router.serve(Whole, &begun, |begun, ()| {
-            begun.fetch_add(1, Ordering::Relaxed);
-            std::future::ready(Ok(()))
-        });
-        assert_eq!(call().await.unwrap_err().code(), "overloaded");
-        assert_eq!(begun.load(Ordering::Relaxed), 0);
-        sleep(STEP * 2).await;
-        call().await.unwrap();
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_call_never_reaches_another_method_with_its_id() {
-        let ([caller, _other], ended) = nodes(&Router::new());
-        for to in [1, 2] {
-            let refused = caller.call::<Namesake>(to, &(), CallCtx::timeout(STEP * 2)).await;
-            assert_eq!(refused.unwrap_err().code(), "unknown-method");
-        }
-        assert_eq!(ended.load(Ordering::Relaxed), 0);
+        self.calls.abandoned.leave(self.shares);
     }
 }

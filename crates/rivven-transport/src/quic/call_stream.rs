@@ -12,7 +12,7 @@ use bytes::Bytes;
 use quinn::VarInt;
 use rivven_transport_rpc::{
     CallCtx, CallError, Class, MethodSpec, TaskGroup,
-    internal::{CallLimits, Ticks, failures, max_frame},
+    internal::{CallLimits, Load, Ticks, failures, max_frame},
 };
 use rivven_types::{NodeId, internal::lock};
 use tokio::{
@@ -23,8 +23,8 @@ use tracing::{debug, warn};
 
 use super::{
     carrier::{Connection, RecvStream, SendStream},
-    frame::{Decoder, FrameError, Head, Kind, Part},
-    hello::LEADER_CALLS,
+    frame::{Decoder, FrameError, Head, Kind, Part, RequestFields},
+    hello::PROGRAM_CALLS,
     pending::{Answer, Entered, Pending},
     read::StreamError,
     write::{Outbox, Outgoing},
@@ -110,7 +110,10 @@ impl CallStream {
             pending: Mutex::default(),
             alarm: Notify::new(),
             started: AtomicU64::new(0),
-            limits: CallLimits::new(node),
+            limits: match version >= PROGRAM_CALLS {
+                true => CallLimits::new(node),
+                false => CallLimits::of_version_2(node),
+            },
             retired: AtomicBool::new(false),
             active: AtomicUsize::new(0),
             emptied: Notify::new(),
@@ -118,21 +121,26 @@ impl CallStream {
     }
 
     /// Sends a request and waits for its answer. Cancel safety: dropping the future cancels the call.
+    ///
+    /// `served` is the load of the program's handlers that run on this node.
     pub(super) async fn call(
         &self,
         method: MethodSpec,
         body: Bytes,
         ctx: CallCtx,
+        served: Load,
     ) -> Result<Bytes, StreamCallError> {
-        let permits = self.limits.acquire((method.id, body.len()), ctx.deadline).await;
-        let Some(_permits) = permits.map_err(StreamCallError::Final)? else {
+        let permit = self
+            .limits
+            .acquire(&method, body.len(), served, ctx.deadline)
+            .await;
+        let Some(_permit) = permit.map_err(StreamCallError::Final)? else {
             return Err(StreamCallError::Gone(body));
         };
         let remaining = ctx.remaining().as_millis();
         let kind = Kind::Request {
             deadline_ms: u32::try_from(remaining).unwrap_or(u32::MAX).max(1),
-            name_hash: method.name_hash(),
-            partition: method.partition.filter(|_| self.version >= LEADER_CALLS),
+            fields: self.fields(&method),
             trace: ctx.trace,
         };
         let Some(entered) = self.enter(method, ctx.deadline) else {
@@ -160,6 +168,24 @@ impl CallStream {
         let answer = poll_fn(|cx| lock(&self.pending).poll(call, cx.waker())).await;
         in_flight.answered = true;
         self.outcome(&in_flight, answer)
+    }
+
+    /// Fields of a call of `method` that the peer understands.
+    fn fields(&self, method: &MethodSpec) -> RequestFields {
+        let name_hash = method.name_hash();
+        match self.version >= PROGRAM_CALLS {
+            true => RequestFields {
+                name_hash,
+                partition: method.partition,
+                key: method.key,
+                depth: method.depth,
+                shape: method.shape,
+            },
+            false => RequestFields {
+                name_hash,
+                ..RequestFields::default()
+            },
+        }
     }
 
     /// Adds a call to the table of pending calls. `None` if the stream accepts no further calls.

@@ -48,14 +48,14 @@ impl EarlyAnswers {
         };
         let router = router.clone();
         let mut methods = router.early_methods();
-        methods.retain(|method| router.refuse(method.id, method.class, (role, false), 0).is_none());
+        methods.retain(|method| router.refuse(method, method.class, (role, false), 0).is_none());
         if methods.is_empty() {
             return Self::default();
         }
         let answering = async move {
             let mut answers = Self::default();
             for method in methods {
-                if let Ok(answer) = router.begin(caller.clone(), method.id, Bytes::new()).await {
+                if let Ok(answer) = router.begin(caller.clone(), (&method).into(), Bytes::new()).await {
                     answers.push_if_it_fits(method.id, answer);
                 }
             }

@@ -4,7 +4,7 @@
 mod tests;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use rivven_transport_rpc::{CalledPartition, TraceContext};
+use rivven_transport_rpc::{CalledPartition, TraceContext, internal::CallHeader};
 
 /// Size of the common header in bytes: length, kind, flags, method, call number.
 pub(super) const PREFIX_LEN: usize = 4 + 1 + 1 + 2 + 8;
@@ -19,10 +19,10 @@ const DEADLINE_LEN: usize = 4;
 const MAX_JOIN_REQUEST: usize = 16 << 10;
 
 /// Longest header in bytes.
-pub(super) const MAX_HEAD: usize = PREFIX_LEN + DEADLINE_LEN + NAME_HASH_LEN + PARTITION_LEN + TRACE_LEN;
+pub(super) const MAX_HEAD: usize = Head::request_len(REQUEST_FLAGS);
 
-/// Size of the hash of a method's name in bytes.
-const NAME_HASH_LEN: usize = 4;
+/// Size of a hash in bytes: that of a method's name, of a key, or of the types in a request.
+const HASH_LEN: usize = 4;
 
 /// Size of a partition in bytes: id of the topic, number.
 const PARTITION_LEN: usize = 8 + 4;
@@ -36,8 +36,78 @@ const TRACED: u8 = 0x01;
 /// Flag of a request: the hash of the method's name follows the remaining time.
 const NAMED: u8 = 0x02;
 
-/// Flag of a request, from protocol version 3 on: a partition precedes the trace context.
+/// Flag of a request, from protocol version 3 on: a partition follows the hash of the name.
 const FOR_LEADER: u8 = 0x04;
+
+/// Flag of a request, from protocol version 3 on: the hash of a key follows the partition.
+const KEYED: u8 = 0x08;
+
+/// Flag of a request, from protocol version 3 on: the depth of the call follows the key.
+const INNER: u8 = 0x10;
+
+/// Flag of a request, from protocol version 3 on: the checksum of the request's types follows the depth.
+const SHAPED: u8 = 0x20;
+
+const REQUEST_FLAGS: u8 = TRACED | NAMED | FOR_LEADER | KEYED | INNER | SHAPED;
+
+/// Optional fields of a request. They are those of [`CallHeader`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct RequestFields {
+    pub(super) name_hash: Option<u32>,
+    pub(super) partition: Option<CalledPartition>,
+    pub(super) key: Option<u32>,
+    pub(super) depth: u8,
+    pub(super) shape: Option<u32>,
+}
+
+impl RequestFields {
+    const fn flags(self) -> u8 {
+        let named = if self.name_hash.is_some() { NAMED } else { 0 };
+        let for_leader = if self.partition.is_some() { FOR_LEADER } else { 0 };
+        let keyed = if self.key.is_some() { KEYED } else { 0 };
+        let inner = if self.depth > 0 { INNER } else { 0 };
+        let shaped = if self.shape.is_some() { SHAPED } else { 0 };
+        named | for_leader | keyed | inner | shaped
+    }
+
+    fn encode(self, out: &mut BytesMut) {
+        if let Some(name_hash) = self.name_hash {
+            out.put_u32(name_hash);
+        }
+        if let Some(partition) = self.partition {
+            out.put_u64(partition.topic);
+            out.put_u32(partition.number);
+        }
+        if let Some(key) = self.key {
+            out.put_u32(key);
+        }
+        if self.depth > 0 {
+            out.put_u8(self.depth);
+        }
+        if let Some(shape) = self.shape {
+            out.put_u32(shape);
+        }
+    }
+
+    /// Takes the fields that `flags` announce from `bytes`, which must hold them all.
+    fn decode(flags: u8, bytes: &mut &[u8]) -> Result<Self, FrameError> {
+        let fields = Self {
+            name_hash: (flags & NAMED != 0).then(|| bytes.get_u32()),
+            partition: (flags & FOR_LEADER != 0).then(|| CalledPartition {
+                topic: bytes.get_u64(),
+                number: bytes.get_u32(),
+            }),
+            key: (flags & KEYED != 0).then(|| bytes.get_u32()),
+            depth: if flags & INNER != 0 { bytes.get_u8() } else { 0 },
+            shape: (flags & SHAPED != 0).then(|| bytes.get_u32()),
+        };
+        // The depth 0 is sent without its flag.
+        match fields.flags() == flags & !TRACED {
+            true => Ok(fields),
+            false => Err(FrameError::Flags(flags)),
+        }
+    }
+}
 
 /// Kind of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,10 +116,7 @@ pub(super) enum Kind {
     Request {
         /// Milliseconds until the caller stops waiting.
         deadline_ms: u32,
-        /// Hash of the name of the caller's method.
-        name_hash: Option<u32>,
-        /// Partition that the receiver must lead.
-        partition: Option<CalledPartition>,
+        fields: RequestFields,
         /// Trace context of the caller.
         trace: Option<TraceContext>,
     },
@@ -76,16 +143,9 @@ impl Kind {
 
     const fn flags(self) -> u8 {
         match self {
-            Self::Request {
-                name_hash,
-                partition,
-                trace,
-                ..
-            } => {
-                let named = if name_hash.is_some() { NAMED } else { 0 };
+            Self::Request { fields, trace, .. } => {
                 let traced = if trace.is_some() { TRACED } else { 0 };
-                let for_leader = if partition.is_some() { FOR_LEADER } else { 0 };
-                named | traced | for_leader
+                fields.flags() | traced
             }
             Self::Response | Self::Rejection | Self::Cancel | Self::Lost => 0,
         }
@@ -125,10 +185,28 @@ pub(super) enum FrameError {
 impl Head {
     /// Length of the header of a request with these `flags`, in bytes.
     const fn request_len(flags: u8) -> usize {
-        let name_hash = if flags & NAMED != 0 { NAME_HASH_LEN } else { 0 };
+        let name_hash = if flags & NAMED != 0 { HASH_LEN } else { 0 };
         let trace = if flags & TRACED != 0 { TRACE_LEN } else { 0 };
         let partition = if flags & FOR_LEADER != 0 { PARTITION_LEN } else { 0 };
-        PREFIX_LEN + DEADLINE_LEN + name_hash + partition + trace
+        let key = if flags & KEYED != 0 { HASH_LEN } else { 0 };
+        let depth = (flags & INNER != 0) as usize;
+        let shape = if flags & SHAPED != 0 { HASH_LEN } else { 0 };
+        PREFIX_LEN + DEADLINE_LEN + name_hash + partition + key + depth + shape + trace
+    }
+
+    /// Header of this call, as the router takes it.
+    pub(super) fn call_header(self) -> CallHeader {
+        let Kind::Request { fields, .. } = self.kind else {
+            return self.method.into();
+        };
+        CallHeader {
+            id: self.method,
+            name_hash: fields.name_hash,
+            partition: fields.partition,
+            key: fields.key,
+            depth: fields.depth,
+            shape: fields.shape,
+        }
     }
 
     /// Length of the header in bytes.
@@ -154,19 +232,12 @@ impl Head {
         out.put_u64(self.call);
         if let Kind::Request {
             deadline_ms,
-            name_hash,
-            partition,
+            fields,
             trace,
         } = self.kind
         {
             out.put_u32(deadline_ms);
-            if let Some(name_hash) = name_hash {
-                out.put_u32(name_hash);
-            }
-            if let Some(partition) = partition {
-                out.put_u64(partition.topic);
-                out.put_u32(partition.number);
-            }
+            fields.encode(out);
             if let Some(trace) = trace {
                 out.put_slice(&trace.trace_id());
                 out.put_slice(&trace.span_id());
@@ -192,7 +263,7 @@ impl Head {
         let mut left = counted.checked_sub(COUNTED).ok_or(FrameError::TooShort)?;
         match (kind, flags) {
             (0..=4, 0) => {}
-            (0, flags) if flags & !(TRACED | NAMED | FOR_LEADER) == 0 => {}
+            (0, flags) if flags & !REQUEST_FLAGS == 0 => {}
             (0..=4, flags) => return Err(FrameError::Flags(flags)),
             (kind, _) => return Err(FrameError::Kind(kind)),
         }
@@ -208,11 +279,7 @@ impl Head {
                 }
                 Kind::Request {
                     deadline_ms: rest.get_u32(),
-                    name_hash: (flags & NAMED != 0).then(|| rest.get_u32()),
-                    partition: (flags & FOR_LEADER != 0).then(|| CalledPartition {
-                        topic: rest.get_u64(),
-                        number: rest.get_u32(),
-                    }),
+                    fields: RequestFields::decode(flags, &mut rest)?,
                     trace: rest.first_chunk().filter(|_| traced).and_then(decode_trace),
                 }
             }

@@ -26,8 +26,9 @@ const MAGIC: &[u8; 4] = b"RVVN";
 /// Oldest and newest protocol version of this release. Each release also supports the version before its own.
 pub(super) const VERSIONS: Versions = (2, 3);
 
-/// First protocol version in which a request may name a partition.
-pub(super) const LEADER_CALLS: u16 = 3;
+/// First protocol version in which a request has more than the hash of a name, and in which the calls of a program have limits
+/// of their own.
+pub(super) const PROGRAM_CALLS: u16 = 3;
 
 /// Length of the fixed part of a hello in bytes. Later versions may append fields, up to [`MAX_LEN`].
 const LEN: usize = 4 + 2 + 2 + 1 + 16 + 8 + 16 + 8 + 1 + 16 + 2;

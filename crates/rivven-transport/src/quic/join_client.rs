@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::{
     config::{SERVER_NAME, client_config},
     explain::explain,
-    frame::{Head, Kind, PREFIX_LEN, Part},
+    frame::{Head, Kind, PREFIX_LEN, Part, RequestFields},
     lookup::Lookups,
     read::Frames,
     trust::{JOIN_ALPN, tls13_signatures},
@@ -165,8 +165,7 @@ async fn exchange(connection: &Connection, method: MethodSpec, body: &[u8]) -> R
     let head = Head {
         kind: Kind::Request {
             deadline_ms: u32::try_from(JOIN_CALL_TIMEOUT.as_millis()).unwrap_or(u32::MAX),
-            name_hash: None,
-            partition: None,
+            fields: RequestFields::default(),
             trace: None,
         },
         method: method.id,

@@ -12,7 +12,7 @@ use rivven_crypto::Negotiated;
 use rivven_transport_rpc::{
     Caller, FairPermit, PeerIdentity, Rejection,
     identity::Rights,
-    internal::{Dialler, failures},
+    internal::{CallHeader, Dialler, failures},
     plain_addr,
 };
 use rivven_types::{BootEpoch, InstanceId, codes, internal::lock};
@@ -83,17 +83,17 @@ async fn one_call(
     if !matches!(head.kind, Kind::Request { .. }) {
         return Err(FrameError::Direction.into());
     }
-    let answer = match refuse(shared, head.method, head.len) {
+    let answer = match refuse(shared, head.call_header(), head.len) {
         Some(rejection) => {
             shared
                 .router
-                .record_refused_call(head.method, "stranger", None, &rejection);
+                .record_refused_call(head.call_header(), "stranger", None, &rejection);
             Some(Err(rejection))
         }
         None => match frames.next().await? {
             Some(Part::Body(_, body)) => {
                 permit.set_idle(false);
-                call(shared, remote, head.method, body).await
+                call(shared, remote, head.call_header(), body).await
             }
             Some(Part::Head(_)) | None => return Err(FrameError::TooShort.into()),
         },
@@ -119,12 +119,13 @@ async fn one_call(
 }
 
 /// Reason to refuse a request before its body is read.
-fn refuse(shared: &Shared, method: u16, len: usize) -> Option<Rejection> {
+fn refuse(shared: &Shared, header: CallHeader, len: usize) -> Option<Rejection> {
     if shared.is_closing() {
         return Some(failures::shutting_down());
     }
-    let spec = shared.router.spec(method).filter(|spec| spec.strangers);
+    let spec = shared.router.spec_of(header).filter(|spec| spec.strangers);
     let Some(spec) = spec else {
+        let method = header.id;
         let cause = format!("method {method:#06x} is not for callers without a certificate");
         let remedy = "join first";
         return Some(Rejection::new(codes::CERTIFICATE_REQUIRED, cause).with_remedy(remedy));
@@ -136,7 +137,7 @@ fn refuse(shared: &Shared, method: u16, len: usize) -> Option<Rejection> {
 async fn call(
     shared: &Shared,
     remote: SocketAddr,
-    method: u16,
+    header: CallHeader,
     body: Bytes,
 ) -> Option<Result<Bytes, Rejection>> {
     let caller = Caller {
@@ -153,7 +154,7 @@ async fn call(
     let router = shared.router.clone();
     let in_flight = shared.in_flight.token();
     let work = async move {
-        let answer = router.dispatch(caller, method, body).await;
+        let answer = router.begin(caller, header, body).await;
         drop(in_flight);
         answer
     };

@@ -12,7 +12,7 @@ use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
     AddressAnswer, CallCtx, CallError, Caller, LinkEstimate, LinkFault, LocalIdentity, MethodSpec, Network,
     PathStats, PeerIdentity, PeerStatus, TlsServer, TransferPipe, TransferSpec,
-    internal::{AcceptTls as _, failures, max_frame},
+    internal::{AcceptTls as _, CallOrigin, failures, max_frame},
 };
 use rivven_types::{NodeId, PeerAddr, internal::lock};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -68,12 +68,15 @@ impl QuicNetwork {
     ) -> Result<Bytes, CallError> {
         let peer = self.dialable(to)?;
         let purpose = purpose(method.class);
+        let origin = CallOrigin::of(&method);
         let mut gone = None;
         loop {
             let outbound = match peer.route(purpose).open().filter(|_| gone.is_none()) {
                 Some(outbound) => outbound,
                 // Boxed, so that the future of a call stays small.
-                None => Box::pin(self.connection(&peer, purpose, gone.as_ref(), ctx.deadline)).await?,
+                None => {
+                    Box::pin(self.connection(&peer, purpose, origin, gone.as_ref(), ctx.deadline)).await?
+                }
             };
             // A connection that a client has kept from a discovery is replaced by this task too.
             keep_connected(&self.shared, &peer, purpose);
@@ -89,7 +92,10 @@ impl QuicNetwork {
             let tried = Arc::downgrade(&outbound);
             outbound.note_use();
             drop(outbound);
-            match stream.call(method, body, ctx).await {
+            match stream
+                .call(method, body, ctx, self.shared.router.program_load())
+                .await
+            {
                 Ok(response) => return Ok(response),
                 Err(StreamCallError::Final(error)) => return Err(error),
                 Err(StreamCallError::Gone(unsent)) => (gone, body) = (Some(tried), unsent),
@@ -113,6 +119,7 @@ impl QuicNetwork {
         &self,
         peer: &Arc<Peer>,
         purpose: Purpose,
+        origin: CallOrigin,
         gone: Option<&Weak<Outbound>>,
         until: Instant,
     ) -> Result<Arc<Outbound>, CallError> {
@@ -120,7 +127,7 @@ impl QuicNetwork {
         tokio::select! {
             biased;
             () = self.shared.closing.cancelled() => Err(failures::shut_down()),
-            outbound = peer.route(purpose).connection(gone, until) => {
+            outbound = peer.route(purpose).connection(origin, gone, until) => {
                 outbound.map_err(|error| error.into_call_error(peer.node))
             }
         }
@@ -224,7 +231,7 @@ impl Network for QuicNetwork {
             let mut gone = None;
             loop {
                 let outbound = self
-                    .connection(&peer, Purpose::Bulk, gone.as_ref(), until)
+                    .connection(&peer, Purpose::Bulk, CallOrigin::Core, gone.as_ref(), until)
                     .await?;
                 let opening = transfer::open(&outbound, self.shared.in_flight.token());
                 match timeout_at(until, opening).await {

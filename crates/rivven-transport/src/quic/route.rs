@@ -3,12 +3,15 @@
 use std::{
     sync::{
         Arc, Mutex, Weak,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
-use rivven_transport_rpc::{CallError, LinkFault, internal::Waiting};
+use rivven_transport_rpc::{
+    CallError, LinkFault,
+    internal::{CallOrigin, WaitingCalls},
+};
 use rivven_types::NodeId;
 use tokio::{
     sync::{Notify, watch},
@@ -26,7 +29,7 @@ use crate::identity::NodeIdentity;
 pub(super) struct Route {
     link: watch::Sender<Link>,
     /// Number of calls that wait for a connection.
-    waiting: AtomicUsize,
+    waiting: WaitingCalls,
     /// Notified when a call starts to wait, or when the connection in use must be replaced.
     pub(super) wanted: Notify,
     /// Notified when a further attempt is promising before the pause after a failure is over.
@@ -115,7 +118,7 @@ impl Route {
     pub(super) fn new() -> Self {
         Self {
             link: watch::Sender::new(Link::Idle),
-            waiting: AtomicUsize::new(0),
+            waiting: WaitingCalls::default(),
             wanted: Notify::new(),
             retry: Notify::new(),
             started: AtomicBool::new(false),
@@ -139,6 +142,7 @@ impl Route {
     /// Returns a connection other than `gone`. Waits until the deadline while there is none.
     pub(super) async fn connection(
         &self,
+        origin: CallOrigin,
         gone: Option<&Weak<Outbound>>,
         deadline: Instant,
     ) -> Result<Arc<Outbound>, DialError> {
@@ -165,7 +169,7 @@ impl Route {
                 Link::Dialing(Some(error)) | Link::Failed(error) => last = error,
             }
             if waiting.is_none() {
-                waiting = Some(Waiting::enter(&self.waiting).ok_or(DialError::Overloaded)?);
+                waiting = Some(self.waiting.enter(origin).ok_or(DialError::Overloaded)?);
                 self.wanted.notify_one();
             }
             match timeout_at(deadline, link.changed()).await {
@@ -200,7 +204,7 @@ impl Route {
             Link::Up(up) if up.is_open() => up.is_outdated(own),
             // The task of the connection will report its end.
             Link::Up(_) | Link::Leaving(_) => false,
-            Link::Idle | Link::Dialing(_) | Link::Failed(_) => self.waiting.load(Ordering::SeqCst) > 0,
+            Link::Idle | Link::Dialing(_) | Link::Failed(_) => !self.waiting.is_empty(),
         }
     }
 

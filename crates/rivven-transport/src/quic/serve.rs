@@ -13,10 +13,9 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use quinn::{VarInt, WriteError};
 use rivven_transport_rpc::{
-    CalledPartition, Caller, Class, MAX_CALL_TIME, Method as _, PeerIdentity, Rejection, TaskGroup,
-    TraceContext,
+    Caller, Class, MAX_CALL_TIME, Method as _, PeerIdentity, Rejection, TaskGroup, TraceContext,
     admission::MemoryPermit,
-    internal::{failures, max_frame},
+    internal::{CallHeader, failures, max_frame, runs_program},
 };
 use rivven_types::codes;
 use tokio::time::Instant;
@@ -30,7 +29,7 @@ use super::{
     frame::{Decoder, FrameError, Head, Kind, Part},
     handlers::{Ended, Handlers},
     read::StreamError,
-    served_limits::{ServedLimits, ServedPermit},
+    served_limits::{Request, ServedLimits, ServedPermit},
     shared::Shared,
     write::{Outbox, Outgoing},
 };
@@ -178,18 +177,15 @@ impl ServedStream {
             match part {
                 Part::Head(head) => match head.kind {
                     Kind::Request {
-                        deadline_ms,
-                        name_hash,
-                        partition,
-                        trace,
+                        deadline_ms, trace, ..
                     } => {
-                        let permit = self.acquire(head.len, calls).await?;
+                        let permit = self.acquire(head, calls).await?;
                         let remaining = Duration::from_millis(deadline_ms.into()).min(MAX_CALL_TIME);
-                        let memory = match self.admit(head.method, name_hash, partition, head.len) {
+                        let memory = match self.admit(head.call_header(), head.len) {
                             Ok(memory) => memory,
                             Err(rejection) => {
                                 decoder.skip();
-                                self.record_refusal(head.method, &rejection);
+                                self.record_refusal(head.call_header(), &rejection);
                                 calls.queue(answer_frame(head, Ok(Err(rejection)), permit));
                                 continue;
                             }
@@ -222,40 +218,33 @@ impl ServedStream {
         Ok(())
     }
 
-    /// Waits until the limits allow a request of `len` bytes. Until then nothing is read, so flow control stops the
-    /// peer.
-    async fn acquire(&self, len: usize, calls: &mut Calls) -> Result<ServedPermit, Broken> {
+    /// Waits until the limits allow the request of `head`. Until then nothing is read, so flow control stops the peer.
+    async fn acquire(&self, head: Head, calls: &mut Calls) -> Result<ServedPermit, Broken> {
         let token = || self.shared.in_flight.token();
-        match self.limits.try_acquire(len, token()) {
+        let request = match runs_program(head.method) {
+            true => Request::OfProgram(head.len),
+            false => Request::OfCore(head.len),
+        };
+        match self.limits.try_acquire(request, token()) {
             Some(permit) => Ok(permit),
-            None => calls.answer_until(self.limits.acquire(len, token())).await,
+            None => calls.answer_until(self.limits.acquire(request, token())).await,
         }
     }
 
     /// Checks a request before its body is read, and takes the memory for that of a client.
-    fn admit(
-        &self,
-        method: u16,
-        name_hash: Option<u32>,
-        partition: Option<CalledPartition>,
-        len: usize,
-    ) -> Result<Option<MemoryPermit>, Rejection> {
-        let namesake = self.shared.router.refuse_namesake(method, name_hash);
-        let as_non_leader = || self.shared.router.refuse_as_non_leader(method, partition);
-        if let Some(rejection) = namesake
-            .or_else(|| self.refuse(method, len))
-            .or_else(as_non_leader)
-        {
+    fn admit(&self, header: CallHeader, len: usize) -> Result<Option<MemoryPermit>, Rejection> {
+        let as_non_leader = || self.shared.router.refuse_as_non_leader(header);
+        if let Some(rejection) = self.refuse(header, len).or_else(as_non_leader) {
             return Err(rejection);
         }
         match self.rights.sender() {
-            Some(client) => self.shared.router.take_request(method, client, len),
+            Some(client) => self.shared.router.take_request(header, client, len),
             None => Ok(None),
         }
     }
 
     /// Reason why a request must be rejected, whatever the load.
-    fn refuse(&self, method: u16, len: usize) -> Option<Rejection> {
+    fn refuse(&self, header: CallHeader, len: usize) -> Option<Rejection> {
         if self.shared.is_closing() {
             return Some(failures::shutting_down());
         }
@@ -266,17 +255,17 @@ impl ServedStream {
             return Some(Rejection::new(codes::NODE_REMOVED, cause).with_remedy(remedy));
         }
         let caller = (self.role, self.expired);
-        let refused = self.shared.router.refuse(method, self.class, caller, len);
-        if refused.is_none() && method == Renew::ID {
+        let refused = self.shared.router.refuse(header, self.class, caller, len);
+        if refused.is_none() && header.id == Renew::ID {
             return self.shared.refuse_renewal(&self.certificate);
         }
         refused
     }
 
-    fn record_refusal(&self, method: u16, rejection: &Rejection) {
+    fn record_refusal(&self, header: CallHeader, rejection: &Rejection) {
         let client = self.rights.sender().map(Arc::as_ref);
         let router = &self.shared.router;
-        router.record_refused_call(method, self.class.name(), client, rejection);
+        router.record_refused_call(header, self.class.name(), client, rejection);
     }
 
     /// Starts the handler of a request, and runs it until it has to wait.
@@ -301,7 +290,7 @@ impl ServedStream {
             deadline,
             trace,
         };
-        let mut handler = self.shared.router.begin(caller, head.method, body).boxed();
+        let mut handler = self.shared.router.begin(caller, head.call_header(), body).boxed();
         if self.shared.router.may_compute(head.method) {
             handler = on_own_task(handler, self.tasks.clone()).boxed();
         }

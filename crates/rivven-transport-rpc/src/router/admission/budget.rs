@@ -4,7 +4,7 @@
 //! watches) and a tier. The two tiers are the core (keys, leases, heartbeats, administration) and the services (such as
 //! records).
 //!
-//! Three rules decide whether a holder may reserve memory:
+//! These rules decide whether a holder may reserve memory:
 //!
 //! - A holder that already has memory may reserve more only if its new total is at most the memory that then remains
 //!   free. One greedy holder thus gets at most half of the budget, and two settle at a third each. The rest stays free
@@ -13,6 +13,8 @@
 //! - A holder that has no memory yet may reserve any amount, as long as some memory is free. This lets the largest call
 //!   run even on the smallest node. The budget is exceeded by at most one such reservation.
 //! - Calls to services may fill only three quarters of the budget. The last quarter is left for calls to the core.
+//! - The requests about one key may together have a quarter of what remains free, or one request of any size. So a hot key
+//!   leaves room in the share of each client that calls it.
 
 use std::{
     collections::BTreeMap,
@@ -82,6 +84,8 @@ struct Ledger {
     used: usize,
     /// Reserved bytes of each holder. A holder without reserved bytes has no entry.
     held: BTreeMap<Holder, usize>,
+    /// Part of `used` that the requests about each key have. A key without such bytes has no entry.
+    of_keys: BTreeMap<u32, usize>,
 }
 
 struct Waiter {
@@ -110,6 +114,7 @@ impl Budget {
             holder,
             bytes: 0,
             waiter: None,
+            key: None,
         }
     }
 
@@ -163,6 +168,7 @@ impl Default for Ledger {
             limit: usize::MAX,
             used: 0,
             held: BTreeMap::new(),
+            of_keys: BTreeMap::new(),
         }
     }
 }
@@ -216,6 +222,8 @@ pub struct MemoryPermit {
     /// Serial number of this permit's entry in the queue of waiting reservations. `None` if the permit did not have to
     /// wait. The entry is removed when the memory is granted, so a missing entry means that `bytes` are reserved.
     waiter: Option<u64>,
+    /// Key whose share `bytes` count against too.
+    key: Option<u32>,
 }
 
 impl MemoryPermit {
@@ -245,6 +253,19 @@ impl MemoryPermit {
             self.bytes = bytes;
         }
         has_grown
+    }
+
+    /// Counts this permit against the share of `key`, if that has room. The size must not change afterwards.
+    pub(super) fn try_count_for_key(&mut self, key: u32) -> bool {
+        let ledger = &mut lock(&self.budget.0).ledger;
+        let free = ledger.ceiling(&self.holder).saturating_sub(ledger.used);
+        let held = ledger.of_keys.entry(key).or_default();
+        let has_room = *held == 0 || *held + self.bytes <= free / 4;
+        if has_room {
+            *held += self.bytes;
+            self.key = Some(key);
+        }
+        has_room
     }
 
     /// Waits for another permit of the same holder, as [`Budget::take`] does.
@@ -285,6 +306,12 @@ impl Drop for MemoryPermit {
             .and_then(|number| state.queues.get_mut(&self.holder)?.remove(&number));
         if queued.is_none() {
             state.ledger.release(&self.holder, self.bytes);
+        }
+        if let Some(key) = self.key
+            && let Some(held) = state.ledger.of_keys.remove(&key)
+            && held > self.bytes
+        {
+            state.ledger.of_keys.insert(key, held - self.bytes);
         }
         state.grant();
     }
@@ -333,6 +360,21 @@ mod tests {
         assert_eq!(greedy(&budget, &keys, 1).len(), 50);
         drop((held, crowd));
         assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn a_key_that_many_clients_call_leaves_room_for_each_of_them() {
+        let budget = budget(4_000);
+        let take = |client: usize, key| {
+            let mut permit = budget.empty_permit(service(&client.to_string()));
+            (permit.try_grow_to(1) && permit.try_count_for_key(key)).then_some(permit)
+        };
+        for clients in [1, 50] {
+            let hot: Vec<_> = (0..4_000).filter_map(|call| take(call % clients, 7)).collect();
+            assert_eq!(hot.len(), 600);
+            assert!(take(0, 8).is_some());
+        }
+        assert!(lock(&budget.0).ledger.of_keys.is_empty());
     }
 
     #[test]

@@ -8,6 +8,14 @@ use super::*;
 
 const LIMIT: usize = 1 << 16;
 
+const NO_FIELDS: RequestFields = RequestFields {
+    name_hash: None,
+    partition: None,
+    key: None,
+    depth: 0,
+    shape: None,
+};
+
 fn head(kind: Kind, len: usize) -> Head {
     Head {
         kind,
@@ -24,8 +32,7 @@ fn trace() -> TraceContext {
 const fn request(trace: Option<TraceContext>) -> Kind {
     Kind::Request {
         deadline_ms: 0x0506,
-        name_hash: None,
-        partition: None,
+        fields: NO_FIELDS,
         trace,
     }
 }
@@ -60,15 +67,21 @@ fn golden_vector() {
     check(request(Some(trace())), 5, &traced);
     let for_leader = Kind::Request {
         deadline_ms: 0x0506,
-        name_hash: Some(7),
-        partition: Some(CalledPartition { topic: 8, number: 9 }),
+        fields: RequestFields {
+            name_hash: Some(7),
+            partition: Some(CalledPartition { topic: 8, number: 9 }),
+            key: Some(10),
+            depth: 11,
+            shape: Some(12),
+        },
         trace: None,
     };
-    let fields = [0, 0, 5, 6, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 9];
+    let leader = [0, 0, 5, 6, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 9];
+    let chain = [0, 0, 0, 10, 11, 0, 0, 0, 12];
     check(
         for_leader,
         5,
-        &[&[0, 0, 0, 37, 0, 6], &call[..], &fields].concat(),
+        &[&[0, 0, 0, 46, 0, 0x3e], &call[..], &leader, &chain].concat(),
     );
     check(Kind::Response, 5, &[&[0, 0, 0, 17, 1, 0], &call[..]].concat());
     check(Kind::Rejection, 5, &[&[0, 0, 0, 17, 2, 0], &call[..]].concat());
@@ -91,7 +104,7 @@ fn invalid_frames_are_refused() {
         FrameError::TooShort,
     );
     check(Kind::Response, |bytes| bytes[4] = 5, FrameError::Kind(5));
-    check(request(None), |bytes| bytes[5] = 8, FrameError::Flags(8));
+    check(request(None), |bytes| bytes[5] = 0x40, FrameError::Flags(0x40));
     check(
         Kind::Response,
         |bytes| bytes[5] = TRACED,
@@ -161,19 +174,25 @@ fn a_complete_body_shares_the_received_chunk_and_a_split_one_is_joined() {
     }
 }
 
+fn fields() -> impl Strategy<Value = RequestFields> {
+    let parts = any::<([Option<u32>; 3], Option<(u64, u32)>, Option<u8>)>();
+    parts.prop_map(|([name_hash, key, shape], partition, depth)| RequestFields {
+        name_hash,
+        partition: partition.map(|(topic, number)| CalledPartition { topic, number }),
+        key,
+        depth: depth.unwrap_or(0),
+        shape,
+    })
+}
+
 fn frame() -> impl Strategy<Value = (Head, Vec<u8>)> {
     let traced = prop_oneof![Just(None), Just(Some(trace()))];
     let kind = prop_oneof![
-        (any::<(u32, Option<u32>, Option<(u64, u32)>)>(), traced).prop_map(
-            |((deadline_ms, name_hash, partition), trace)| {
-                Kind::Request {
-                    deadline_ms,
-                    name_hash,
-                    partition: partition.map(|(topic, number)| CalledPartition { topic, number }),
-                    trace,
-                }
-            }
-        ),
+        (any::<u32>(), fields(), traced).prop_map(|(deadline_ms, fields, trace)| Kind::Request {
+            deadline_ms,
+            fields,
+            trace,
+        }),
         Just(Kind::Response),
         Just(Kind::Rejection),
         Just(Kind::Cancel),

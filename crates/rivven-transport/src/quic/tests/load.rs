@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use futures_util::future::join_all;
 use rivven_transport_rpc::{
     TransferCtx,
-    internal::{CallLimits, MAX_IN_FLIGHT},
+    internal::{Load, MAX_IN_FLIGHT},
 };
 use tokio::time::timeout;
 
@@ -108,7 +108,7 @@ async fn requests_of_a_peer_that_reads_no_answers_are_not_read_and_others_are_no
         sleep(Duration::from_millis(700)).await;
     }
     // Buffers of the call stream, of QUIC's retransmission, and of the peer's receive window.
-    let bytes = CallLimits::MAX_BYTES + (limits::CONNECTION_WINDOW + limits::STREAM_WINDOW) as usize;
+    let bytes = Load::MAX_OF_CORE.bytes + (limits::CONNECTION_WINDOW + limits::STREAM_WINDOW) as usize;
     assert!(last <= bytes / ANSWER + 2, "{last} answers of {ANSWER} bytes");
     echo(&three, 2, ctx(5000)).await.unwrap();
     blocked.send(()).unwrap();

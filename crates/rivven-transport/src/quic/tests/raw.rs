@@ -169,8 +169,7 @@ async fn a_peer_that_stops_the_stream_of_answers_loses_the_connection() {
     let head = Head {
         kind: Kind::Request {
             deadline_ms: 60_000,
-            name_hash: None,
-            partition: None,
+            fields: crate::quic::frame::RequestFields::default(),
             trace: None,
         },
         method: Echo::ID,
