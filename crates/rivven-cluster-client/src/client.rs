@@ -302,20 +302,14 @@ impl Client {
     /// Handle to the key-value map.
     #[must_use]
     pub fn kv(&self) -> Kv {
-        self.remote_kv(false)
+        Kv::remote(self.raft.clone(), &self.guards, DEFAULT_TIMEOUT)
     }
 
-    /// Like [`Self::kv`], but each write is repeated until its outcome is known or its time is up, and is applied once.
-    ///
-    /// Each write has a session of its own, and so takes three entries of the log. That suits a program that writes only a
-    /// few times. For many writes, open one session and use [`Kv::with_id`]. Renewals of leases get no session.
+    /// Like [`Self::kv`], but each write is repeated until its outcome is known or its time is up, and is applied once, as
+    /// the writes of a [`Key`](crate::Key) are.
     #[must_use]
     pub fn kv_exactly_once(&self) -> Kv {
-        self.remote_kv(true)
-    }
-
-    fn remote_kv(&self, is_exactly_once: bool) -> Kv {
-        Kv::remote(self.raft.clone(), is_exactly_once, &self.guards, DEFAULT_TIMEOUT)
+        self.kv().applying_once()
     }
 
     /// Lock `name`, held by one contender in the cluster at a time.

@@ -13,6 +13,7 @@ mod listing;
 mod lock;
 mod lock_error;
 mod node;
+mod once;
 mod queue_keys;
 mod read_options;
 mod renewal;
@@ -25,6 +26,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use rivven_cluster_metadata::{
     machine::{ClusterState, OpResponse},
     op::Op,
@@ -47,6 +49,7 @@ pub use self::held::Held;
 pub use self::held::Holder;
 pub use self::listing::KvListing;
 pub use self::node::KvNode;
+pub(crate) use self::once::{Change, WriteOptions};
 pub use self::queue_keys::{QueueKeys, QueueKind, check_name};
 pub use self::watch::Updates;
 pub use self::{
@@ -58,6 +61,8 @@ pub use self::{
 
 /// Replicated key-value map: linearizable, durable on a quorum. From `Cluster::kv` on a node, and
 /// from [`Client::kv`](crate::Client::kv) elsewhere.
+///
+/// Its values are bytes. Most programs use [`Key`](crate::Key), whose values are typed and whose writes apply once.
 ///
 /// Cheap to clone. Works on every node; writes are forwarded to the Raft leader.
 ///
@@ -99,6 +104,8 @@ pub struct Kv {
     backend: Arc<Backend>,
     timeout: Duration,
     id: Option<ProposalId>,
+    /// Whether a write without an id is repeated until its outcome is known, and applied once.
+    applies_once: bool,
     guards: Guards,
 }
 
@@ -150,17 +157,8 @@ impl Guards {
 }
 
 impl Kv {
-    pub(crate) fn remote(
-        client: Client<ClusterState>,
-        is_exactly_once: bool,
-        guards: &Guards,
-        timeout: Duration,
-    ) -> Self {
-        let remote = Remote {
-            client,
-            is_exactly_once,
-        };
-        Self::by(Backend::Client(Box::new(remote)), guards, timeout)
+    pub(crate) fn remote(client: Client<ClusterState>, guards: &Guards, timeout: Duration) -> Self {
+        Self::by(Backend::Client(Box::new(Remote { client })), guards, timeout)
     }
 
     fn by(backend: Backend, guards: &Guards, timeout: Duration) -> Self {
@@ -170,6 +168,7 @@ impl Kv {
             backend: Arc::new(backend),
             timeout,
             id,
+            applies_once: false,
             guards,
         }
     }
@@ -415,7 +414,19 @@ impl Kv {
     /// Watches the keys of `range`: delivers changes as this node applies them. A client watches through one of the
     /// nodes.
     pub fn watch(&self, range: KeyRange, from: WatchFrom) -> Result<KvWatch, ReadError> {
-        Ok(KvWatch(self.backend.watch(range, from, self.timeout)?))
+        Ok(KvWatch::new(self.backend.watch(range, from, self.timeout)?))
+    }
+
+    /// Waits until the snapshot of a new watch would include every acknowledged write.
+    pub(crate) async fn catch_up(&self) -> Result<(), ReadError> {
+        self.backend
+            .catch_up(self.read_options(Consistency::Linearizable))
+            .await
+    }
+
+    /// Whether the shutdown of the node or client has reached its last steps.
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.guards.is_shutting_down()
     }
 
     async fn leased(&self, command: KvCommand) -> Result<LeaseId, WriteError> {
@@ -432,7 +443,13 @@ impl Kv {
         };
         let ttl_of_keys = ttl::of_keys(&command);
         let keeps_expiry = command.keeps_expiry();
-        let proposed = self.backend.propose(Op::Kv(command), options).await;
+        // A renewal is harmless to repeat. Beside the opening of a session, it would wait behind other writes.
+        let is_renewal = matches!(command, KvCommand::RenewLease { .. });
+        let proposing: BoxFuture<'_, _> = match self.applies_once && self.id.is_none() && !is_renewal {
+            true => Box::pin(self.propose_once(Op::Kv(command))),
+            false => self.backend.propose(Op::Kv(command), options),
+        };
+        let proposed = proposing.await;
         match proposed.map_err(|error| ttl::explain(keeps_expiry, error))? {
             OpResponse::Kv(KvResponse::Refused(refusal)) => Err(WriteError::Refused(refusal)),
             OpResponse::Kv(response) => {

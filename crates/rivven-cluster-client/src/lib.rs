@@ -13,6 +13,8 @@ mod leader;
 pub mod owner;
 pub mod requester;
 mod retry;
+mod stream;
+pub mod typed;
 
 pub use calls::{Call, Context};
 pub use client::{Client, ClientConfig, ClientError, LeaderWatch, TopicLeaders};
@@ -28,6 +30,7 @@ pub use leader::{Lapsed, LeaderError, PartitionLeader};
 pub use owner::OwnerMethod;
 pub use requester::Requester;
 pub use retry::Retry;
+pub use typed::{Key, KeyWatch, Mirror, MirrorView, Storable};
 
 // Types of the signatures above.
 pub use rivven_kv::{

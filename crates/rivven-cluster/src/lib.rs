@@ -70,8 +70,8 @@ mod states;
 pub use cluster::{Cluster, WeakCluster};
 pub use data_plane::DataPlane;
 pub use rivven_cluster_client::{
-    Client, ClientConfig, Election, ElectionGuard, Kv, KvWatch, Lock, LockGuard, PartitionLeader, ReadError,
-    WriteError,
+    Client, ClientConfig, Election, ElectionGuard, Key, KeyWatch, Kv, KvWatch, Lock, LockGuard, Mirror,
+    MirrorView, PartitionLeader, ReadError, WriteError,
 };
 pub use rivven_cluster_config::ClusterConfig;
 pub use rivven_cluster_health::ClusterHealth;
@@ -107,7 +107,7 @@ pub const SETTING_KEYS: &[topics::SettingKey] = topics::SettingKey::ALL;
 
 /// Ranges, transactions, leases, sessions and watches of [`Kv`].
 pub mod keys {
-    pub use rivven_cluster_client::{KvCommitted, KvListing, KvWritten, Swap};
+    pub use rivven_cluster_client::{KvCommitted, KvListing, KvWritten, Storable, Swap};
     pub use rivven_raft::{
         Read,
         keys::{

@@ -13,35 +13,40 @@ mod tests;
 mod wire;
 
 use std::{
+    pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
+    task::{Context, Poll},
     time::Duration,
 };
 
+use futures_util::Stream;
 use rivven_cluster_metadata::machine::ClusterState;
 use rivven_raft_client::Client;
 use rivven_transport::TaskGroup;
 use rivven_types::internal::lock;
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 
 use self::follower::Follower;
-use crate::{LeaderError, PartitionLeader};
+use crate::{LeaderError, PartitionLeader, stream::Latest};
 
 pub use leaders::TopicLeaders;
 pub use server::serve;
 pub(crate) use wire::AskLeaders;
 
 /// Watch of the leaders of one topic. From [`Client::watch_assignments`](crate::Client::watch_assignments).
+///
+/// As a `Stream`, it yields the results of [`Self::changed`].
 #[derive(Clone, Debug)]
-pub struct LeaderWatch(watch::Receiver<Arc<TopicLeaders>>);
+pub struct LeaderWatch(Latest<Arc<TopicLeaders>>);
 
 impl LeaderWatch {
     /// Latest leaders that the client has heard of.
     #[must_use]
     pub fn current(&self) -> Arc<TopicLeaders> {
-        Arc::clone(&self.0.borrow())
+        Arc::clone(&self.0.receiver.borrow())
     }
 
     /// Waits until the leaders change and returns them; `None` once the client was dropped or shut down.
@@ -50,15 +55,23 @@ impl LeaderWatch {
     ///
     /// Cancel safety: no change is lost.
     pub async fn changed(&mut self) -> Option<Arc<TopicLeaders>> {
-        self.0.changed().await.ok()?;
-        Some(Arc::clone(&self.0.borrow_and_update()))
+        self.0.receiver.changed().await.ok()?;
+        Some(Arc::clone(&self.0.receiver.borrow_and_update()))
     }
 
     /// Completes when the leader of `partition` is no longer `known`.
     pub(crate) async fn until_other(&self, partition: u32, known: &Result<PartitionLeader, LeaderError>) {
-        let mut leaders = self.0.clone();
+        let mut leaders = self.0.receiver.clone();
         // Without the sender the client is shut down, and the caller finds that out.
         let _ = leaders.wait_for(|now| now.leader(partition) != *known).await;
+    }
+}
+
+impl Stream for LeaderWatch {
+    type Item = Arc<TopicLeaders>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_changed(cx)
     }
 }
 
@@ -133,7 +146,7 @@ impl Topics {
         let known = lock(&self.follower.topics).watch(topic)?;
         // A topic that was deleted may exist again.
         let exists = known.borrow().partitions.is_some();
-        exists.then_some(LeaderWatch(known))
+        exists.then_some(LeaderWatch(Latest::new(known)))
     }
 
     /// Watch of a topic, with the answer that a node gives now.
@@ -149,7 +162,7 @@ impl Topics {
         if topics.is_request_outdated() {
             self.recheck();
         }
-        Ok(LeaderWatch(watch))
+        Ok(LeaderWatch(Latest::new(watch)))
     }
 
     /// Asks for changes again, instead of waiting for the answer to the last call.

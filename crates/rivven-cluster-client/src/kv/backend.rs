@@ -46,6 +46,14 @@ impl Backend {
         }
     }
 
+    /// Name of the caller for which a node acts; empty if the process acts for itself.
+    pub(super) fn caller(&self) -> &str {
+        match self {
+            Self::Node(node) => node.rights.name(),
+            Self::Client(_) => "",
+        }
+    }
+
     /// Records that the program holds a lease of `ttl`. Only a client needs to know.
     pub(super) fn note_lease(&self, ttl: Duration) {
         match self {
@@ -96,6 +104,14 @@ impl Backend {
         match self {
             Self::Node(node) => Box::pin(node.predecessor(query, options)),
             Self::Client(client) => Box::pin(client.predecessor(query, options)),
+        }
+    }
+
+    /// Waits until the node is as current as `options` demand. The watch of a client reads its snapshot linearizably.
+    pub(super) fn catch_up(&self, options: ReadOptions) -> Reading<'_, ()> {
+        match self {
+            Self::Node(node) => Box::pin(node.catch_up(options)),
+            Self::Client(_) => Box::pin(std::future::ready(Ok(()))),
         }
     }
 

@@ -1,8 +1,14 @@
 //! [`Election`]: one leader among the programs that campaign, with a value that all can read.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
 
 use bytes::Bytes;
+use futures_util::Stream;
 use rivven_kv::{KvCompare, KvEntry};
 use rivven_raft_client::{KvUpdate, KvWatchError, WatchFrom};
 
@@ -166,6 +172,8 @@ impl ElectionGuard {
 }
 
 /// Watch of the leader of an [`Election`]. From [`Election::watch`].
+///
+/// As a `Stream`, it yields the results of [`Self::next`], and ends after an error other than [`KvWatchError::Lost`].
 #[derive(Debug)]
 pub struct ElectionWatch {
     watch: KvWatch,
@@ -196,43 +204,63 @@ impl ElectionWatch {
     /// After [`KvWatchError::Lost`] the next call resumes the watch. Other errors end it.
     pub async fn next(&mut self) -> Result<Option<ElectionLeader>, KvWatchError> {
         loop {
-            let is_complete = match self.watch.next().await {
-                Ok(KvUpdate::Snapshot { entries, last, .. }) => {
-                    let entries = entries.into_iter();
-                    let candidates = entries.map(|(_, entry)| (entry.create_revision, entry.value));
-                    self.candidates.extend(candidates);
-                    last
-                }
-                Ok(KvUpdate::Changes { events }) => {
-                    for event in events {
-                        if let Some(previous) = event.previous {
-                            self.candidates.remove(&previous.create_revision);
-                        }
-                        if let Some(entry) = event.entry {
-                            self.candidates.insert(entry.create_revision, entry.value);
-                        }
-                    }
-                    true
-                }
-                // The next changes are gone from the history, so the watch starts anew.
-                Err(KvWatchError::Compacted { .. }) => {
-                    let again = self.election.watch().map_err(|_| KvWatchError::Stopped)?;
-                    self.watch = again.watch;
-                    self.candidates.clear();
-                    false
-                }
-                Err(error) => return Err(error),
-                Ok(_) => false,
-            };
-            let first = self.candidates.first_key_value();
-            let token = first.map(|(token, _)| *token);
-            if is_complete && self.delivered != Some(token) {
-                self.delivered = Some(token);
-                return Ok(first.map(|(token, value)| ElectionLeader {
-                    value: value.clone(),
-                    token: *token,
-                }));
+            let update = self.watch.next().await;
+            if self.absorb(update)? {
+                return Ok(self.leader());
             }
         }
+    }
+
+    /// Applies an update to the candidates. Returns whether there is another leader to deliver.
+    fn absorb(&mut self, update: Result<KvUpdate, KvWatchError>) -> Result<bool, KvWatchError> {
+        let is_complete = match update {
+            Ok(KvUpdate::Snapshot { entries, last, .. }) => {
+                let entries = entries.into_iter();
+                let candidates = entries.map(|(_, entry)| (entry.create_revision, entry.value));
+                self.candidates.extend(candidates);
+                last
+            }
+            Ok(KvUpdate::Changes { events }) => {
+                for event in events {
+                    if let Some(previous) = event.previous {
+                        self.candidates.remove(&previous.create_revision);
+                    }
+                    if let Some(entry) = event.entry {
+                        self.candidates.insert(entry.create_revision, entry.value);
+                    }
+                }
+                true
+            }
+            // The next changes are gone from the history, so the watch starts anew.
+            Err(KvWatchError::Compacted { .. }) => {
+                let again = self.election.watch().map_err(|_| KvWatchError::Stopped)?;
+                self.watch = again.watch;
+                self.candidates.clear();
+                false
+            }
+            Err(error) => return Err(error),
+            Ok(_) => false,
+        };
+        let token = self.candidates.keys().next().copied();
+        Ok(is_complete && self.delivered.replace(token) != Some(token))
+    }
+
+    fn leader(&self) -> Option<ElectionLeader> {
+        let (&token, value) = self.candidates.first_key_value()?;
+        let value = value.clone();
+        Some(ElectionLeader { value, token })
+    }
+}
+
+impl Stream for ElectionWatch {
+    type Item = Result<Option<ElectionLeader>, KvWatchError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        while let Some(update) = ready!(Pin::new(&mut self.watch).poll_next(cx)) {
+            if self.absorb(update)? {
+                return Poll::Ready(Some(Ok(self.leader())));
+            }
+        }
+        Poll::Ready(None)
     }
 }

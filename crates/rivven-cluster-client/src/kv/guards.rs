@@ -13,6 +13,8 @@ use tokio::{
     time::{Instant, timeout},
 };
 
+use super::once::Writers;
+
 /// Time limit for the releases.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -29,6 +31,8 @@ pub struct Guards {
     held: Arc<Mutex<BTreeSet<String>>>,
     /// Origin of the times at which the places, and other leases, are renewed together.
     pub(super) created: Instant,
+    /// Sessions of the writes that apply once.
+    pub(super) writers: Arc<Writers>,
 }
 
 impl Default for Guards {
@@ -37,6 +41,7 @@ impl Default for Guards {
             stops: watch::Sender::default(),
             held: Arc::default(),
             created: Instant::now(),
+            writers: Arc::default(),
         }
     }
 }
@@ -46,15 +51,23 @@ impl Guards {
     ///
     /// A guard that the program still holds keeps its lock until the time to live ends: the protected work may be
     /// running.
+    ///
+    /// Also closes the sessions of the process.
     pub async fn release_dropped(&self) -> bool {
         self.stops.send_replace(true);
-        timeout(RELEASE_TIMEOUT, self.stops.closed()).await.is_ok()
+        let is_released = timeout(RELEASE_TIMEOUT, self.stops.closed()).await.is_ok();
+        self.writers.close().boxed().await;
+        is_released
     }
 
     /// Names of some locks and elections that [`Self::release_dropped`] has left to their holders.
     #[must_use]
     pub fn still_held(&self) -> Vec<String> {
         lock(&self.held).iter().cloned().collect()
+    }
+
+    pub(super) fn is_shutting_down(&self) -> bool {
+        *self.stops.borrow()
     }
 
     pub(super) fn register(&self) -> Awaited {

@@ -1,18 +1,29 @@
 //! [`KvWatch`]: watches keys through the node of this process, or as a remote client.
 
-use std::fmt;
+use std::{
+    fmt,
+    pin::Pin,
+    task::{Context, Poll},
+};
 
-use futures_util::{FutureExt as _, future::BoxFuture};
+use futures_util::{FutureExt as _, Stream, future::BoxFuture};
 use rivven_cluster_metadata::machine::ClusterState;
-use rivven_raft_client::KvClientWatch;
-use rivven_raft_client::{KvUpdate, KvWatchError};
+use rivven_raft_client::{KvClientWatch, KvUpdate, KvWatchError};
+
+use crate::stream::{Polled, Source};
 
 /// Watch on keys of the map. From [`Kv::watch`](crate::Kv::watch).
 ///
 /// Updates are not buffered, and no lock is held between calls. A watch that falls behind the history ends with
 /// [`KvWatchError::Compacted`].
+///
+/// As a `Stream`, it yields the results of [`Self::next`], and ends after an error other than [`KvWatchError::Lost`].
 #[derive(Debug)]
-pub struct KvWatch(pub(super) Box<dyn Updates>);
+pub struct KvWatch {
+    updates: Polled<Box<dyn Updates>>,
+    /// [`Self::next_revision`] when the stream began to wait.
+    polled_at: Option<u64>,
+}
 
 /// Source of the updates of a [`KvWatch`]: the node in this process, or a remote one.
 pub trait Updates: fmt::Debug + Send + Sync {
@@ -33,7 +44,26 @@ impl Updates for KvClientWatch<ClusterState> {
     }
 }
 
+impl Source for Box<dyn Updates> {
+    type Item = Result<KvUpdate, KvWatchError>;
+
+    fn next_item(&mut self) -> BoxFuture<'_, Self::Item> {
+        Updates::next(self.as_mut())
+    }
+
+    fn is_last(item: &Self::Item) -> bool {
+        !matches!(item, Ok(_) | Err(KvWatchError::Lost { .. }))
+    }
+}
+
 impl KvWatch {
+    pub(super) fn new(updates: Box<dyn Updates>) -> Self {
+        Self {
+            updates: Polled::new(updates),
+            polled_at: None,
+        }
+    }
+
     /// Waits for the next update.
     ///
     /// Cancel safety: a dropped future loses no update.
@@ -42,13 +72,23 @@ impl KvWatch {
     /// The watch has ended; further calls return the same error. Exception: after [`KvWatchError::Lost`], which tells
     /// that the node is cut off or that a client finds no node with a quorum, the next call resumes the watch.
     pub async fn next(&mut self) -> Result<KvUpdate, KvWatchError> {
-        self.0.next().await
+        self.updates.next().await
     }
 
     /// Revision at which another watch can continue; `None` until the whole snapshot was delivered. It also advances
     /// while no key of the range changes.
     #[must_use]
     pub fn next_revision(&self) -> Option<u64> {
-        self.0.next_revision()
+        let idle = self.updates.idle();
+        idle.map_or(self.polled_at, |updates| updates.next_revision())
+    }
+}
+
+impl Stream for KvWatch {
+    type Item = Result<KvUpdate, KvWatchError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.polled_at = self.next_revision();
+        self.updates.poll_next(cx)
     }
 }

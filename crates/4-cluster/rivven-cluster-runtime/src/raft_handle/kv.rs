@@ -59,7 +59,10 @@ impl KvNode for RaftHandle {
 
     fn submitter(&self, timeout: Duration) -> Result<Submitter, WriteError> {
         let raft = self.running().map_err(|cause| WriteError::NotReady { cause })?;
-        Ok(raft.submitter(timeout))
+        let running = self.writes.begin().ok_or_else(|| WriteError::NotReady {
+            cause: self.context.waiting_for(),
+        })?;
+        Ok(raft.submitter(timeout).holding(running))
     }
 }
 

@@ -56,6 +56,10 @@ impl Local {
         Ok(Read::new(value.ok_or_else(ReadError::dropped)?, applied_index))
     }
 
+    pub(super) async fn catch_up(&self, options: ReadOptions) -> Result<(), ReadError> {
+        self.read(options, |_| ()).await.map(drop)
+    }
+
     pub(super) async fn propose(&self, op: Op, options: ProposeOptions) -> Result<OpResponse, WriteError> {
         self.for_write()?.propose(op, options).await
     }

@@ -10,7 +10,7 @@ use rivven_kv::{
     KeyRange, KvEntry, KvLease, LeaseId,
     internal::{Predecessor, PredecessorQuery},
 };
-use rivven_raft_client::{Client, ProposeOptions, Read, StateMachine as _};
+use rivven_raft_client::{Client, ProposeOptions, Read};
 use rivven_types::internal::encoding;
 
 use crate::{
@@ -21,8 +21,6 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Remote {
     pub(crate) client: Client<ClusterState>,
-    /// Whether a write without an id gets a session of its own.
-    pub(crate) is_exactly_once: bool,
 }
 
 impl Remote {
@@ -31,18 +29,7 @@ impl Remote {
     }
 
     pub(super) async fn propose(&self, op: Op, options: ProposeOptions) -> Result<OpResponse, WriteError> {
-        let command = op.into();
-        // A renewal is harmless to repeat. Beside the opening of a session, it would wait behind other writes.
-        let needs_session =
-            self.is_exactly_once && options.id.is_none() && !ClusterState::is_renewal(&command);
-        let response = match needs_session {
-            true => {
-                self.client
-                    .propose_exactly_once(command, options.deadline)
-                    .await?
-            }
-            false => self.client.propose_with(command, options).await?,
-        };
+        let response = self.client.propose_with(op.into(), options).await?;
         response.only().map_err(|other| WriteError::unexpected(&other))
     }
 
