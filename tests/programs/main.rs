@@ -1,5 +1,6 @@
 //! What a program relies on, on simulated clusters: typed calls, entities, typed keys, locks, shards and singletons.
 
+mod app;
 mod calls;
 mod entities;
 mod expiry;

@@ -57,9 +57,13 @@ fn the_programs_shown_are_the_compiled_ones() {
         (
             "docs/embedding.md",
             &[
-                "tests/examples/production/node.rs",
+                "crates/rivven-node/examples/service.rs",
                 "crates/rivven-admin/tests/embedded/serve.rs",
             ],
+        ),
+        (
+            "crates/rivven-node/README.md",
+            &["crates/rivven-node/examples/service.rs"],
         ),
         (
             "docs/traces.md",

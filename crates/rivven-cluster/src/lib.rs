@@ -1,20 +1,24 @@
 //! Coordination for distributed systems: leader election, membership, partition assignment.
 //!
 //! A [`Cluster`] is one node. From a [`ClusterConfig`] it finds its peers over QUIC with mutual TLS, replicates a
-//! key-value map and the partition assignments with Raft, and detects failed members with SWIM.
+//! key-value map and the partition assignments with Raft, and detects failed members with SWIM. The crate `rivven-node`
+//! re-exports this one, and adds the `main` function of a program for production.
 //!
 //! | Task | Start with | More in | Example |
 //! |---|---|---|---|
-//! | Run a node | [`Cluster::start`], [`ClusterConfig`], [`ClusterStatus`] | [`configuration`] | `hello` |
-//! | Share keys | [`Kv`], [`KvTxn`], [`KvWatch`], [`Consistency`] | [`keys`] | `counter` |
-//! | Decide whether to retry | [`WriteError`], [`Outcome`], [`ReadError`] | [`errors`] | |
+//! | Try or test a cluster in one process | [`Cluster::dev`] | | `hello` |
+//! | Run a node under your own `main` | [`Cluster::start`], [`ClusterConfig`], [`ClusterStatus`] | [`configuration`] | `embed` |
+//! | Share values | [`Cluster::key`], [`Cluster::mirror`] | [`Kv`], [`keys`] | `counter` |
+//! | Call other nodes | [`Call`], [`Cluster::serve`], [`Cluster::any_node`] | [`calls`] | `calls` |
+//! | Keep stored state for each key | [`Entity`], [`Handle`], [`Cluster::entity`] | [`entities`] | `chat` |
+//! | Decide whether to retry | [`Error`], [`Outcome`] | [`errors`] | |
 //! | Run a job on one node only | [`Cluster::singleton`], [`SingletonRun`] | [`locks`] | `singleton` |
-//! | Route a request to the owner of its key | [`Cluster::shards`], [`Cluster::call_owner`] | [`shards`] | `carts` |
+//! | Route a request to the owner of its key | [`Cluster::shards`], [`Cluster::owner`] | [`shards`] | `carts` |
 //! | Take turns, or elect one of several programs | [`Lock`], [`Election`] | [`locks`] | `lock` |
 //! | Use a cluster from another program | [`Client`], [`ClientConfig`] | | `embed` |
 //! | Create topics, find and watch leaders | [`PartitionManager`], [`TopicSpec`], [settings](PartitionManager#settings) | [`topics`] | `embed` |
 //! | Store data in partitions, with a leader for each | [`DataPlane`], [`Lead`], [`Follow`], [`Fence`] | [`duties`] | `broker` |
-//! | Call other nodes, and send them bulk data | [`Cluster::router`], [`Cluster::call`], [`Cluster::send_stream`] | [`transport`], [`calls`] | `calls` |
+//! | Build a protocol of your own, or send bulk data | [`Cluster::router`], [`Cluster::call`], [`Cluster::send_stream`] | [`transport`] | |
 //! | Give your own protocol rows in the status, a part of backups, and a hand-over | [`Cluster::add_service`] | [`services`] | |
 //! | Judge the health of the whole cluster | [`Cluster::health`], [`ClusterHealth`] | [`monitoring`] | |
 //! | Follow members, add and remove them | [`Members`], [`Cluster::membership`] | [`membership`] | |
@@ -25,39 +29,28 @@
 //! | Run Raft without a cluster | [`RaftNode`], [`StateMachine`] | [`raft`] | `state_machine` |
 //! | Detect failures without consensus | [`SwimNode`] | [`swim`] | `membership` |
 //! | Distribute keys without messages | [`HashRing`] | [`hashring`] | `ring` |
-//! | Test with several nodes in one process | [`ClusterConfig::dev_cluster`] | | `hello` |
+//! | Test with restarts, or with several processes | [`ClusterConfig::dev_cluster`] | | |
 //!
 //! The examples are in the repository: `cargo run --example singleton`. So are `docs/tutorial.md`, and
 //! `docs/concepts.md`, which explains duties, leases, fences and epochs.
 //!
 //! ```
-//! # #[tokio::main]
-//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! use std::time::Duration;
-//! use rivven_cluster::{Cluster, ClusterConfig, Consistency, TopicSpec};
+//! use rivven_cluster::{Cluster, Error};
 //!
-//! # let dir = tempfile::tempdir()?;
-//! // A cluster of one node, with certificates made in code.
-//! let config = ClusterConfig::dev_cluster(dir.path(), 1)?.remove(0);
-//! let cluster = Cluster::start(config).await?;
-//! cluster.wait_ready(Duration::from_secs(10)).await?;
-//!
-//! let revision = cluster.kv().put("greeting", "hello").await?;
-//! let entry = cluster.kv().get("greeting", Consistency::Linearizable).await?.ok_or("lost")?;
-//! assert_eq!((entry.value, entry.mod_revision), ("hello".into(), revision));
-//!
-//! cluster.partitions().create_topic("orders", TopicSpec::new(12)).await?;
-//! let leader = cluster.partitions().leader("orders", 0)?;
-//! assert_eq!(leader.node, cluster.node_id());
-//! cluster.shutdown().await;
-//! # Ok(())
-//! # }
+//! #[tokio::main]
+//! async fn main() -> Result<(), Error> {
+//!     let [first, _, third] = Cluster::dev().await?;
+//!     first.key::<u64>("visits").update(|visits| *visits += 1).await?;
+//!     assert_eq!(third.key::<u64>("visits").get().await?, Some(1));
+//!     Ok(())
+//! }
 //! ```
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
 mod api;
 mod cluster;
 mod data_plane;
+mod dev_dir;
 #[cfg(feature = "simulation")]
 mod machines;
 mod node;

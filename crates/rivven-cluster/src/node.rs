@@ -50,8 +50,9 @@ use rivven_transport::{
     random_bytes,
 };
 use rivven_types::internal::lock;
-use tempfile::TempDir;
 use tokio::{sync::watch, time::timeout};
+
+use crate::dev_dir::DevDir;
 
 /// Function that adds the first services to a node, before Raft starts.
 pub(crate) type AddServices = Box<dyn FnOnce(&Arc<LocalNode>) -> Result<(), StartError> + Send>;
@@ -93,7 +94,7 @@ pub(crate) struct LocalNode {
     /// Result of the first shutdown.
     report: tokio::sync::Mutex<Option<ShutdownReport>>,
     /// Directory of a cluster for development, which is removed with its last node. Dropped after all other fields.
-    pub(crate) dev_dir: OnceLock<Arc<TempDir>>,
+    pub(crate) dev_dir: OnceLock<Arc<DevDir>>,
 }
 
 impl LocalNode {

@@ -8,7 +8,7 @@ use rivven_cluster_config::ClusterConfig;
 use rivven_transport::TaskGroup;
 use rivven_types::{Explanation, codes};
 
-use crate::Cluster;
+use crate::{Cluster, dev_dir::DevDir};
 
 /// Time that the nodes get to become ready. They need about a second on an idle machine.
 const READY_TIME: Duration = Duration::from_secs(60);
@@ -100,8 +100,7 @@ fn start_with_free_ports<'a>(
 }
 
 async fn start_ready(count: u64, start: &mut StartNode<'_>) -> Result<Vec<Cluster>, Error> {
-    let dir = tempfile::Builder::new().prefix("rivven-dev-").tempdir();
-    let dir = Arc::new(dir.map_err(unusable_dir)?);
+    let dir = Arc::new(DevDir::create().map_err(unusable_dir)?);
     let mut running = Running(Vec::new());
     for config in ClusterConfig::dev_cluster(dir.path(), count).map_err(unusable_dir)? {
         let node = start(config).await?;

@@ -28,6 +28,7 @@ mod groups;
 mod health;
 mod https;
 mod imports;
+mod in_process;
 mod kv;
 mod lock_processes;
 mod locks;

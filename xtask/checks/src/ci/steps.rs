@@ -135,7 +135,7 @@ const CLUSTER_TESTS: &[Row] = &[
     ("test-cluster", "test --workspace --test cluster"),
     ("test-streams", "test --workspace --test streams --test groups --test consumers --test states --test foundings"),
     ("test-admin", "test --workspace --test api --test embedded --test admission"),
-    ("test-node", "test --workspace --test node"),
+    ("test-node", "test --workspace --test node --test program"),
 ];
 
 /// Second tier: the tests that run in `rivven-sim`.
@@ -153,7 +153,8 @@ const PROGRAMS: &[Row] = &[
     ("example-carts", "run --example carts"),
     ("example-counter", "run --example counter"),
     ("example-broker", "run --example broker"),
-    ("example-production", "run --example production"),
+    ("example-service", "run --example service -- run --dev --print-config"),
+    ("example-chat", "run --example chat"),
     ("example-sales", "run --example sales"),
     ("example-ledger", "run --example ledger"),
     ("example-ledger-again", "run --example ledger"),

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 /// Name of the subdirectory of the data directory in which records are stored by default.
 const STORE: &str = "records";
 
-/// Settings for the records and consumer groups of `rivven-node`. The library ignores these settings, because a program
-/// that embeds the library supplies its own storage for partitions.
+/// Settings for the records and consumer groups of `rivven-node` and of programs that are built on it. `Cluster::start`
+/// ignores these settings, because its caller supplies its own storage for partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecordsSection {
