@@ -1,6 +1,7 @@
 //! Tests of the QUIC transport with real endpoints on loopback.
 
 mod calls;
+mod chains;
 mod connections;
 mod crowd;
 mod early_answers;

@@ -201,7 +201,7 @@ async fn a_method_can_be_called_by_the_roles_it_names() {
     }
 }
 
-/// Reaches the limit "calls of one class to one node".
+/// Reaches the limit "calls of one method and key to one node".
 #[tokio::test(start_paused = true)]
 async fn calls_over_the_limits_wait_and_then_fail_unsent() {
     let network = MemoryNetwork::new();
