@@ -109,7 +109,10 @@ impl LocalNode {
             let (node, check) = Self::open(config, plane).await?;
             let node = Arc::new(node);
             let launched = match add_services(&node) {
-                Ok(()) => node.launch(kind, check).await,
+                Ok(()) => {
+                    node.router.set_starting(false);
+                    node.launch(kind, check).await
+                }
                 refused => refused,
             };
             if let Err(error) = launched {
@@ -146,6 +149,8 @@ impl LocalNode {
             _ => { None }
         };
         let router = Router::new();
+        // The port opens before the services and the program have registered their methods.
+        router.set_starting(true);
         let tasks = machine.as_ref().map_or_else(TaskGroup::current, Machine::tasks);
         let tasks = tasks.supervised_by(&router.lifecycle());
         tasks.supervisor().contain_logger();
