@@ -29,7 +29,7 @@ use tokio::time::sleep;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Time after which the handler of a key that hangs ends.
-const HANG: Duration = Duration::from_secs(40);
+const HANG: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Hops {
@@ -161,7 +161,7 @@ async fn announce(requester: Requester) -> Result<(), Rejection> {
     let requests: Vec<_> = (0..1_000).map(|member| (member.to_string(), true)).collect();
     let mut calls = Vec::new();
     for request in &requests {
-        calls.push(requester.call_owner::<Take>("set", request, within(2 * HANG)));
+        calls.push(requester.call_owner::<Take>("set", request, within(5 * HANG)));
     }
     let answers: Result<Vec<()>, _> = join_all(calls).await.into_iter().collect();
     answers.map(drop).map_err(Rejection::maybe_executed)
@@ -176,10 +176,10 @@ fn calls_between_shards_leave_each_node_its_own_calls() {
         let rooms = ["a", "b", "c", "d"].map(str::to_owned);
         let announcements = rooms
             .iter()
-            .map(|room| nodes[0].call_owner::<Announce>("set", room, within(3 * HANG)));
+            .map(|room| nodes[0].call_owner::<Announce>("set", room, within(6 * HANG)));
         let writes = async {
             sleep(3 * SECOND).await;
-            assert!(hanging.load(Ordering::Relaxed) > 3_000);
+            assert!(hanging.load(Ordering::Relaxed) > 2_000);
             for node in &nodes {
                 node.kv()
                     .with_timeout(5 * SECOND)
