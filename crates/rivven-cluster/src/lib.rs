@@ -71,7 +71,7 @@ pub use rivven_cluster_config::ClusterConfig;
 pub use rivven_cluster_health::ClusterHealth;
 pub use rivven_cluster_partitions::{Fence, Follow, Lead, PartitionManager, Release, Replica};
 pub use rivven_cluster_runtime::{ClusterStatus, Members, StartError};
-pub use rivven_cluster_singleton::{Singleton, SingletonRun};
+pub use rivven_cluster_singleton::{JobResult, Singleton, SingletonRun};
 pub use rivven_hashring::HashRing;
 pub use rivven_partition::TopicSpec;
 pub use rivven_raft::{
@@ -232,6 +232,8 @@ pub mod monitoring {
         Check, ClientUse, GroupStatus, HealthState, Problem, ProblemKind, Resources, StateCondition,
         StateStatus, StoreStatus, TopicStatus, TotalUse,
     };
+    pub use rivven_cluster_shards::METRICS as SHARD_METRICS;
+    pub use rivven_cluster_singleton::METRICS as SINGLETON_METRICS;
     pub use rivven_raft::{RaftStatus, Role};
     pub use rivven_transport::TraceContext;
     pub use rivven_transport_rpc::internal::unix_ms;

@@ -21,6 +21,7 @@ use rivven_cluster_drain::{Drainer, ShutdownReport};
 use rivven_cluster_health::{
     cluster_health::{self, Reporter},
     doctor::Instruments,
+    handlers,
     monitor::Monitor,
 };
 use rivven_cluster_metadata::published::Published;
@@ -189,7 +190,7 @@ impl LocalNode {
         let duties = DutySource::new(&raft, &context, &published, &peers, &tasks).guarding(&router);
         let node = Self {
             tokens: JoinTokens::serve(&router, (issuer, first_key), &raft, &context, &published),
-            shards: ShardHost::new(&duties, &router),
+            shards: ShardHost::new(&duties, &router, plane.is_none()),
             duties,
             reporter: Reporter::serve(&router, &monitor),
             instruments: Instruments::serve(&router, &monitor, &tasks),
@@ -269,6 +270,8 @@ impl LocalNode {
             observe::own_node(Arc::clone(&self.peers), tasks.clone()),
         );
         tasks.spawn_loop("disk-space", Arc::clone(&self.monitor.disk).run(tasks.clone()));
+        let handlers = handlers::observe(self.router.clone(), Arc::clone(context));
+        tasks.spawn_loop("handler-health", handlers);
         tasks.spawn_essential("member", self.take_part(plane));
         let status = self.monitor.backups.clone();
         let kv = raft.kv(&self.guards);

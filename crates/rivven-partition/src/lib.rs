@@ -44,7 +44,7 @@ pub use plan::{
 };
 pub use policy::{Liveness, Policy};
 pub use rebalance::{Rebalance, RebalanceStatus};
-pub use reconcile::{Reconciler, reconcile};
+pub use reconcile::{Reconciler, reconcile, shards::server::ShardServer};
 pub use rivven_settings::{Effective, InSyncRule, Key, Quotas, Scope, SettingError, Settings, ZoneRule};
 pub use state::{ApplyAt, PartitionState};
 pub use topic::Topic;
@@ -55,4 +55,5 @@ pub use topic::name::TopicName;
 pub mod internal {
     pub use crate::map::leader_history::LeaderChanges;
     pub use crate::plan::progress::awaited_nodes;
+    pub use crate::reconcile::shards::server::work_weight;
 }

@@ -11,7 +11,7 @@ mod index;
 mod need;
 mod repair;
 mod room;
-mod shards;
+pub(crate) mod shards;
 #[cfg(test)]
 mod tests;
 mod unverified;
@@ -27,7 +27,7 @@ use rivven_types::NodeId;
 use self::{batch::Change, index::Index, need::Need, view::View};
 use crate::{
     MAX_CHANGES_PER_RECONCILE, MAX_STATUS_CHANGES_PER_RECONCILE, NodeStatus, PartitionCommand,
-    PartitionState, RebalanceCommand, RebalanceStatus, Start, TopicId, Usage,
+    PartitionState, RebalanceCommand, RebalanceStatus, ShardServer, TopicId, Usage,
     cell::Cell,
     ids::PartitionKey,
     policy::{Liveness, Policy},
@@ -67,7 +67,7 @@ pub struct Reconciler {
     index: Index,
     slow: BTreeSet<NodeId>,
     replaced: BTreeSet<NodeId>,
-    shard_servers: BTreeMap<TopicId, BTreeSet<Start>>,
+    shard_servers: BTreeMap<TopicId, Vec<ShardServer>>,
     failed_targets: repair::FailedTargets,
     reports: room::Reports,
     /// State that balancing last failed to improve.
@@ -103,7 +103,7 @@ impl Reconciler {
     }
 
     /// Sets the processes that serve each [set of shards](crate::PartitionMap::shard_sets). Only they become owners.
-    pub fn set_shard_servers(&mut self, servers: BTreeMap<TopicId, BTreeSet<Start>>) {
+    pub fn set_shard_servers(&mut self, servers: BTreeMap<TopicId, Vec<ShardServer>>) {
         self.shard_servers = servers;
     }
 
@@ -165,7 +165,7 @@ impl Reconciler {
             let moves = balance::moves(&view, &mut self.last_attempt);
             commands.extend(batch::commands(&view, moves));
         }
-        commands.extend(shards::commands(&view, &self.shard_servers));
+        commands.extend(shards::commands(&view, &self.shard_servers, &self.slow));
         commands
     }
 

@@ -14,6 +14,7 @@ const METRIC_TABLES: &[(&str, &[&str])] = &[
     ("writes", &["raft_write_", "raft_replicate_", "raft_follower_"]),
     ("quorum", &["quorum_", "raft_"]),
     ("partitions", &["partitions"]),
+    ("program", &["shards_", "singleton_", "transport_handler_"]),
     ("state", &["memory_", "state_", "own_state_"]),
     ("disk", &["disk_", "log_", "snapshots_"]),
     ("refused-calls", &["transport_refused_"]),

@@ -89,7 +89,9 @@ async fn decide(
             leases = LeaseKeeper::default();
         }
         predecessor = now.leader.filter(|id| *id != context.local.node).or(predecessor);
+        let mut servers_revision = None;
         if now.role == Role::Leader {
+            servers_revision = revision_if_sharded(raft, published).await;
             let since = match leading {
                 Some((term, since)) if term == now.term => since,
                 _ => {
@@ -126,10 +128,20 @@ async fn decide(
             _ = concluded.changed() => {}
             _ = changes.changed() => {}
             _ = reported.changed() => {}
+            () = shard_servers::changed(raft, servers_revision) => {}
             Some(_) = events.next() => {}
             () = context.pause(TICK) => {}
         }
     }
+}
+
+/// Revision of the keys, if the cluster has shards, whose servers declare themselves in keys.
+async fn revision_if_sharded(raft: &RaftHandle, published: &Published) -> Option<u64> {
+    if published.read(|state| state.map().shard_sets().next().is_none()) {
+        return None;
+    }
+    let read = raft.read(Consistency::Stale, PROPOSE_TIMEOUT, |state| state.kv.revision());
+    Some(read.await.ok()?.value)
 }
 
 /// Handles of the controller during one term.

@@ -72,7 +72,7 @@ impl Drainer<'_> {
         let node = self.context.local.node;
         let read = self.raft.read(Consistency::Stale, MARK_TIMEOUT, |state| {
             let map = state.partitions.map();
-            shard_servers::movable(&state.kv, map, node, |other| self.peers.may_lead(map, other))
+            shard_servers::movable(&state.kv, map, node, |other| self.peers.may_be_alive(other))
         });
         read.await.map_or(0, |read| read.value)
     }

@@ -6,6 +6,7 @@
 
 pub mod cluster_health;
 pub mod doctor;
+pub mod handlers;
 pub mod monitor;
 pub mod node_health;
 

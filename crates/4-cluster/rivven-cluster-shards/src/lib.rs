@@ -7,33 +7,46 @@
 //! |---|---|
 //! | `program` | the trait that a program implements |
 //! | `nested` | calls from one shard to another |
-//! | `offer` | creates the set, and keeps this node's key |
-//! | `ownership` | tells the program of gains and losses, and runs the calls in between |
-//! | `status` | shows the sets in the status, and closes their last shards at a shutdown |
+//! | `offer` | creates the sets, and keeps this node's keys |
+//! | `fitness` | decides whether this process can serve a set |
+//! | `ownership` | tells the program of gains and losses |
+//! | `calls` | runs the calls in between |
+//! | `status` | shows the sets in the status and the readiness, and closes their last shards at a shutdown |
 //!
 //! Part of `rivven-cluster`, which re-exports what programs need. The other items serve the crates of that family,
 //! which require exactly this version, and may change in any release.
 
+mod calls;
+mod fitness;
+mod metrics;
 mod nested;
 mod offer;
 mod ownership;
 mod program;
 mod status;
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, Once},
+};
 
-use rivven_cluster_client::{Kv, Lapsed, OwnerMethod};
+use rivven_cluster_client::{Lapsed, OwnerMethod, Requester};
 use rivven_cluster_partitions::duty::DutySource;
 use rivven_cluster_runtime::StartError;
 use rivven_partition::{MAX_PARTITIONS_PER_TOPIC, TopicName};
 use rivven_transport::{MethodSpec, Rejection, Router};
-use rivven_types::{Explain as _, internal::lock};
+use rivven_types::Explain as _;
 
-pub use self::program::{Shard, ShardOwner};
 use self::{
+    calls::ShardCall,
     nested::{NestedCalls, Priority},
+    offer::Offers,
     ownership::Owner,
-    status::{ServedMethod, SetStatus},
+    status::SetStatus,
+};
+pub use self::{
+    metrics::METRICS,
+    program::{Shard, ShardOwner},
 };
 
 /// This node's part in a set of shards. From `Cluster::shards`.
@@ -42,60 +55,64 @@ use self::{
 pub struct Shards<D> {
     owner: Arc<Owner<D>>,
     calls: Arc<NestedCalls>,
+    requester: Requester,
 }
 
 impl<D: Send + Sync + 'static> Shards<D> {
     /// Answers the calls of method `M` for the keys that this node owns. `handler` gets the data of the key's shard.
     ///
-    /// Calls run concurrently, also those for one key. A handler may call other owners.
+    /// Calls run concurrently, also those for one key. A handler may call other owners. If it panics, the node gains
+    /// the shard anew.
     ///
     /// # Errors
-    /// [`StartError::InvalidService`]: another set serves the id of `M`. A call does not name its set, so each set needs
-    /// methods of its own.
+    /// [`StartError::InvalidService`]: another set or the node's router serves `M`. A call does not name its set, so
+    /// each set needs methods of its own.
     pub fn serve<M, F, Fut>(&self, _method: M, handler: F) -> Result<(), StartError>
     where
         M: OwnerMethod,
         F: Fn(Arc<D>, M::Request) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<M::Response, Rejection>> + Send + 'static,
     {
-        let set = &self.owner.status.name;
-        let method = ServedMethod {
-            set: set.clone(),
-            spec: MethodSpec::of::<M>(),
-        };
-        let served = lock(&self.calls.service.methods)
-            .entry(M::ID)
-            .or_insert(method)
-            .clone();
-        if served.set != *set || served.spec.name != M::NAME {
-            let message = format!(
-                "shards {set}: the id of {} belongs to {} in the set {}; give each set its own methods, with ids of their own",
-                M::NAME,
-                served.spec.name,
-                served.set
-            );
-            return Err(StartError::InvalidService { message });
-        }
+        self.calls.claim(&self.owner.status.name, MethodSpec::of::<M>())?;
         let served = Arc::new((Arc::clone(&self.owner), handler));
-        // Weak, because the handler may hold the node. A stopping node drops only the handlers of its own router.
-        let weak = Arc::downgrade(&served);
-        self.calls.awaited.register_guarded::<M, _, _>(move |_, request| {
-            let served = weak.upgrade();
-            async move {
-                let served = served.ok_or_else(|| Lapsed::Stopped.explain())?;
-                let (owner, handler) = &*served;
-                owner.call::<M, _>(request, Priority::Awaited, handler).await
-            }
-        });
+        for (priority, router) in &self.calls.inner_routers {
+            // Weak, because the handler may hold the node. A stopping node drops only the handlers of its own router.
+            let weak = Arc::downgrade(&served);
+            let priority = *priority;
+            router.register_guarded::<M, _, _>(move |_, request| {
+                answer::<M, _, _, _>(weak.upgrade(), priority, request)
+            });
+        }
         self.calls.router.register_guarded::<M, _, _>(move |_, request| {
-            let served = Arc::clone(&served);
-            async move {
-                let (owner, handler) = &*served;
-                owner.call::<M, _>(request, Priority::Ordinary, handler).await
-            }
+            answer::<M, _, _, _>(Some(Arc::clone(&served)), Priority::Ordinary, request)
         });
         Ok(())
     }
+}
+
+/// Runs the handler of `served`. The outer error is the node's, and the inner one the handler's.
+async fn answer<M, D, F, Fut>(
+    served: Option<Arc<(Arc<Owner<D>>, F)>>,
+    priority: Priority,
+    request: M::Request,
+) -> Result<Fut::Output, Rejection>
+where
+    M: OwnerMethod,
+    D: Send + Sync + 'static,
+    F: Fn(Arc<D>, M::Request) -> Fut,
+    Fut: Future,
+{
+    let served = served.ok_or_else(|| Lapsed::Stopped.explain())?;
+    let (owner, handler) = &*served;
+    let number = rivven_hashring::key_partition(M::key(&request).as_ref(), owner.status.count);
+    let call = ShardCall {
+        name: M::NAME,
+        priority,
+        is_long_poll: M::without_wait(&request).is_some(),
+    };
+    owner
+        .call_shard(number, call, |data| handler(data, request))
+        .await
 }
 
 impl<D> fmt::Debug for Shards<D> {
@@ -109,14 +126,19 @@ impl<D> fmt::Debug for Shards<D> {
 pub struct ShardHost {
     node: Arc<DutySource>,
     calls: Arc<NestedCalls>,
+    is_dataless: bool,
+    /// Starts the task that offers all sets.
+    offers: Once,
 }
 
 impl ShardHost {
-    /// Creates the host of `node`, without any set.
-    pub fn new(node: &Arc<DutySource>, router: &Router) -> Self {
+    /// Creates the host of `node`, without any set. A node without a data plane `is_dataless`.
+    pub fn new(node: &Arc<DutySource>, router: &Router, is_dataless: bool) -> Self {
         Self {
             node: Arc::clone(node),
             calls: NestedCalls::new(router, &node.published),
+            is_dataless,
+            offers: Once::new(),
         }
     }
 
@@ -126,7 +148,7 @@ impl ShardHost {
     /// The name or the count is not valid, this node serves the set already, or it has stopped.
     pub fn serve<O: ShardOwner>(
         &self,
-        kv: Kv,
+        requester: Requester,
         name: &str,
         count: u32,
         owner: O,
@@ -138,15 +160,31 @@ impl ShardHost {
                 message: format!("shards {name:?}: {cause}"),
             })?;
         let program = Arc::new(owner);
-        let owner = Arc::new(Owner::new(Arc::clone(&status), node));
+        let owner = Arc::new(Owner::new(Arc::clone(&status), &self.calls.service, node));
         let duties = node.shard_duties(status.name.clone());
         node.tasks
             .spawn_essential("shard-duties", Arc::clone(&owner).run(program, duties));
-        node.tasks
-            .spawn_essential("shard-offer", offer::run(Arc::clone(node), kv, status));
-        self.calls.serve();
+        self.start_once(&requester);
         let calls = Arc::clone(&self.calls);
-        Ok(Shards { owner, calls })
+        Ok(Shards {
+            owner,
+            calls,
+            requester,
+        })
+    }
+
+    /// Starts what all sets share.
+    fn start_once(&self, requester: &Requester) {
+        self.offers.call_once(|| {
+            let offers = Offers {
+                node: Arc::clone(&self.node),
+                kv: requester.kv(),
+                service: Arc::clone(&self.calls.service),
+                is_dataless: self.is_dataless,
+            };
+            self.node.tasks.spawn_essential("shard-offer", offers.run());
+            self.calls.serve();
+        });
     }
 
     fn add_set(&self, name: &str, count: u32) -> Result<Arc<SetStatus>, String> {

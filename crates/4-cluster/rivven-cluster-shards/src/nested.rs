@@ -1,26 +1,30 @@
 //! Calls that the handler of one shard makes to the owner of another.
 //!
-//! Each method of a set has two handlers. The node's router has the one that all callers reach. A router that no network
-//! reaches has the other one, whose calls are [`Priority::Awaited`]. Only this module calls that router.
+//! Each method of a set has a handler for each [`Priority`]. The node's router has the one that all callers reach.
+//! Routers that no network reaches have the others. Only this module calls them.
 
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use rivven_cluster_client::owner::{NestedCall, ShardId};
 use rivven_cluster_metadata::published::Published;
-use rivven_transport::{CallError, Caller, Outcome, Rejection, Router};
+use rivven_cluster_runtime::StartError;
+use rivven_partition::TopicName;
+use rivven_transport::{CallError, Caller, MethodSpec, Outcome, Rejection, Router};
 use rivven_transport_rpc::internal::failures;
 use rivven_types::{Explain as _, Explanation, codes, internal::lock};
 
-use crate::status::ShardService;
+use crate::status::{ServedMethod, ShardService};
 
-/// Claim of a call on a shard that moves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Priority {
+/// Claim of a call on a shard that closes, from the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Priority {
     /// The call goes to the next owner.
     Ordinary,
-    /// The call comes from the handler of a shard that moves too, and waits for it. The shard must admit it.
+    /// The call comes from the handler of a shard that closes too, and waits for it. The shard admits it before `lose`.
     Awaited,
+    /// The call comes from `lose` of a shard on this node. The shard admits it until its own `lose` has ended.
+    Last,
 }
 
 /// Passes nested calls on to their methods on this node.
@@ -28,8 +32,8 @@ pub(super) enum Priority {
 pub(super) struct NestedCalls {
     /// Router of the node.
     pub(super) router: Router,
-    /// Handlers of the calls with [`Priority::Awaited`].
-    pub(super) awaited: Router,
+    /// Handlers of the calls with higher priorities.
+    pub(super) inner_routers: [(Priority, Router); 2],
     pub(super) service: Arc<ShardService>,
     published: Arc<Published>,
 }
@@ -38,7 +42,8 @@ impl NestedCalls {
     pub(super) fn new(router: &Router, published: &Arc<Published>) -> Arc<Self> {
         Arc::new(Self {
             router: router.clone(),
-            awaited: router.with_own_handlers(),
+            inner_routers: [Priority::Awaited, Priority::Last]
+                .map(|priority| (priority, router.with_own_handlers())),
             service: Arc::default(),
             published: Arc::clone(published),
         })
@@ -52,11 +57,42 @@ impl NestedCalls {
         });
     }
 
-    fn is_moving(&self, (set, number): ShardId) -> bool {
+    /// Notes that `set` serves the method `spec`.
+    pub(super) fn claim(&self, set: &TopicName, spec: MethodSpec) -> Result<(), StartError> {
+        let mut methods = lock(&self.service.methods);
+        let key = (spec.id, spec.name.to_owned());
+        let holder = match methods.get(&key) {
+            Some(served) => (served.set != *set).then(|| format!("is served in the set {}", served.set)),
+            None if self.router.serves(&spec) => Some("is served by the router of the node".to_owned()),
+            None => self
+                .router
+                .conflict(&spec)
+                .map(|other| format!("cannot be told from {other}")),
+        };
+        if let Some(holder) = holder {
+            let name = spec.name;
+            let message =
+                format!("shards {set}: the method {name} {holder}; give each set methods of its own");
+            return Err(StartError::InvalidService { message });
+        }
+        let set = set.clone();
+        methods.insert(key, ServedMethod { set, spec });
+        Ok(())
+    }
+
+    /// Priority of a call that a handler or `lose` of the shard `from` makes.
+    pub(crate) fn priority(&self, from: ShardId) -> Priority {
+        if let Some(priority) = lock(&self.service.closing).get(&from) {
+            return *priority;
+        }
+        let (set, number) = from;
         let successor = self
             .published
             .read(|state| state.map().topic_of(set)?.partition(number)?.hand_over_to());
-        successor.is_some()
+        match successor {
+            Some(_) => Priority::Awaited,
+            None => Priority::Ordinary,
+        }
     }
 }
 
@@ -73,12 +109,12 @@ async fn pass_on(
         )
     };
     let calls = calls.upgrade().ok_or_else(unknown)?;
-    let method = lock(&calls.service.methods).get(&id).map(|method| method.spec);
-    let method = method.filter(|method| method.name == name).ok_or_else(unknown)?;
-    let router = match calls.is_moving(from) {
-        true => &calls.awaited,
-        false => &calls.router,
-    };
+    let key = (id, name.clone());
+    let method = lock(&calls.service.methods).get(&key).map(|method| method.spec);
+    let method = method.ok_or_else(unknown)?;
+    let priority = calls.priority(from);
+    let inner = calls.inner_routers.iter().find(|(served, _)| *served == priority);
+    let router = inner.map_or(&calls.router, |(_, router)| router);
     let answer = router.call_here(caller, method, request).await;
     answer.map_err(|error| match failures::for_program(error) {
         CallError::Rejected(rejection) => rejection,

@@ -1,46 +1,61 @@
-//! [`Owner`]: tells the program of the shards that its node gains and loses, and runs the calls in between.
+//! [`Owner`]: tells the program of the shards that its node gains and loses.
 
-use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap, convert::Infallible, future::pending, panic::AssertUnwindSafe, pin::pin,
+    sync::Arc, time::Duration,
+};
 
 use futures_util::FutureExt as _;
-use rivven_cluster_client::{OwnerMethod, owner::in_shard};
+use metrics::counter;
+use rivven_cluster_client::owner::in_shard;
 use rivven_cluster_metadata::published::Published;
 use rivven_cluster_partitions::{Duties, Duty, Lead, Release, ReportError, duty::DutySource};
 use rivven_cluster_runtime::{context::Context, status::Stage};
-use rivven_transport::{Lifecycle, Rejection, TaskGroup};
-use rivven_types::{Explanation, codes, internal::lock};
+use rivven_transport::{Lifecycle, TaskGroup, panic_text};
+use rivven_types::internal::{Backoff, lock};
 use tokio::{
     sync::{oneshot, watch},
     task::JoinHandle,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
-use super::{
+use crate::{
+    metrics::{CUTS, GAINS, RESETS},
     nested::Priority,
     program::{Shard, ShardOwner},
-    status::SetStatus,
+    status::{SetStatus, ShardService},
 };
 
 /// Longest time that a move waits for running calls, and then for `lose`. The controller waits for both.
 const MAX_STEP_TIME: Duration = Duration::from_secs(60);
 
-/// Time that a call waits at the new owner for the gain, before its caller has to try again.
-const GAIN_WAIT: Duration = Duration::from_millis(250);
-
 /// Time after which a gain that still runs is reported.
 const SLOW_GAIN: Duration = Duration::from_secs(10);
+
+/// Time for which a gain must keep failing before its shard goes to another node.
+const FAIL_TIME: Duration = Duration::from_millis(600);
 
 /// First and longest pause after a failed gain.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// Shard that takes calls.
-struct Open<D> {
-    lead: Lead,
-    data: Arc<D>,
-    calls: Lifecycle,
-    /// Calls from the handlers of shards that move. They are admitted until `calls` have ended.
-    awaited_calls: Lifecycle,
+pub(crate) struct Open<D> {
+    pub(crate) shard: Shard,
+    pub(crate) data: Arc<D>,
+    /// Stopped when the shard moves, or a handler has panicked.
+    pub(crate) calls: Lifecycle,
+    /// Calls with [`Priority::Awaited`]. They are admitted until `calls` have ended.
+    pub(crate) awaited_calls: Lifecycle,
+    /// Calls with [`Priority::Last`]. They are admitted until `lose` has ended.
+    pub(crate) last_calls: Lifecycle,
+}
+
+/// Result of a successful gain.
+struct Gained<D> {
+    open: Arc<Open<D>>,
+    /// Side of [`Shard::moving`]. Dropping it closes the shard.
+    is_moving: watch::Sender<bool>,
 }
 
 /// Task that carries out the latest duty of a shard.
@@ -51,18 +66,20 @@ struct Running {
 }
 
 /// Program's owner of one set, with the shards that it has.
-pub(super) struct Owner<D> {
-    pub(super) status: Arc<SetStatus>,
-    open: watch::Sender<BTreeMap<u32, Arc<Open<D>>>>,
-    context: Arc<Context>,
-    published: Arc<Published>,
+pub(crate) struct Owner<D> {
+    pub(crate) status: Arc<SetStatus>,
+    pub(crate) open: watch::Sender<BTreeMap<u32, Arc<Open<D>>>>,
+    pub(crate) context: Arc<Context>,
+    pub(crate) published: Arc<Published>,
+    service: Arc<ShardService>,
     tasks: TaskGroup,
 }
 
 impl<D: Send + Sync + 'static> Owner<D> {
-    pub(super) fn new(status: Arc<SetStatus>, node: &DutySource) -> Self {
+    pub(super) fn new(status: Arc<SetStatus>, service: &Arc<ShardService>, node: &DutySource) -> Self {
         Self {
             status,
+            service: Arc::clone(service),
             open: watch::Sender::default(),
             context: Arc::clone(&node.context),
             published: Arc::clone(&node.published),
@@ -81,7 +98,7 @@ impl<D: Send + Sync + 'static> Owner<D> {
             let program = Arc::clone(&program);
             let task = self.tasks.spawn(async move {
                 if let Some(previous) = previous {
-                    // An error is a panic in `lose`, after which the shard is closed too.
+                    // An error is a panic in a destructor of the program, after which the shard is closed too.
                     let _ = previous.await;
                 }
                 match duty {
@@ -107,165 +124,148 @@ impl<D: Send + Sync + 'static> Owner<D> {
         let Some(_work) = work.filter(|_| count == Some(status.count)) else {
             return;
         };
-        let mut ended = std::pin::pin!(async {
+        let mut ended = pin!(async {
             tokio::select! {
                 _ = ended => {}
                 () = status.ownerships.winding_down() => {}
             }
         });
-        let gained = tokio::select! {
-            biased;
-            () = &mut ended => None,
-            gained = self.gain(program, &lead) => gained,
-        };
-        lock(&status.failures).remove(&number);
-        let Some(data) = gained else {
-            return;
-        };
-        let open = Arc::new(Open {
-            lead,
-            data: Arc::new(data),
-            calls: Lifecycle::default(),
-            awaited_calls: Lifecycle::default(),
-        });
-        lock(&status.open).insert(number);
-        self.open
-            .send_modify(|all| drop(all.insert(number, Arc::clone(&open))));
-        ended.await;
-        lock(&status.open).remove(&number);
-        self.close(program, &open).await;
-        self.open.send_modify(|all| drop(all.remove(&number)));
+        loop {
+            let gained = tokio::select! {
+                biased;
+                () = &mut ended => None,
+                gained = self.gain(program, &lead) => gained,
+            };
+            lock(&status.troubles).remove(&number);
+            let Some(Gained { open, is_moving }) = gained else {
+                return;
+            };
+            lock(&status.open).insert(number);
+            self.open
+                .send_modify(|all| drop(all.insert(number, Arc::clone(&open))));
+            let has_panicked = tokio::select! {
+                biased;
+                () = &mut ended => false,
+                () = open.calls.winding_down() => true,
+            };
+            lock(&status.open).remove(&number);
+            is_moving.send_replace(true);
+            self.close(program, &open).await;
+            self.open.send_modify(|all| drop(all.remove(&number)));
+            if !has_panicked {
+                return;
+            }
+            tracing::warn!(node_id = self.context.local.node, shard = %replica, "a handler has panicked, so its shard is gained anew");
+            counter!(RESETS, "set" => status.name.to_string()).increment(1);
+        }
     }
 
     /// Repeats `gain` of the program until it succeeds. `None` if the ownership ends before.
-    async fn gain(&self, program: &impl ShardOwner<Data = D>, lead: &Lead) -> Option<D> {
-        let mut pause = FIRST_PAUSE;
+    async fn gain(&self, program: &impl ShardOwner<Data = D>, lead: &Lead) -> Option<Gained<D>> {
+        let status = &self.status;
+        let replica = lead.replica();
+        let mut pauses = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
+        let mut first_failure = None;
         loop {
             lead.ready().await.ok()?;
-            let gain = AssertUnwindSafe(async { program.gain(Shard(lead.clone())).await });
-            let mut gain = std::pin::pin!(gain.catch_unwind());
-            let gained = match timeout(SLOW_GAIN, &mut gain).await {
-                Ok(gained) => gained,
-                Err(_) => {
-                    let cause = format!("`gain` has not returned within {SLOW_GAIN:?}");
-                    lock(&self.status.failures).insert(lead.replica().partition, cause);
-                    gain.await
+            let began = Instant::now();
+            let error = match self.try_gain(program, lead).await {
+                Ok(gained) => {
+                    counter!(GAINS, "set" => status.name.to_string(), "outcome" => "gained").increment(1);
+                    self.service.note_gain(status, replica.partition, began.elapsed());
+                    return Some(gained);
                 }
+                Err(error) => error,
             };
-            let error = match gained {
-                Ok(Ok(data)) => return Some(data),
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => "it has panicked".to_owned(),
-            };
-            let shard = lead.replica();
-            tracing::warn!(node_id = self.context.local.node, %shard, ?error, "the program has failed to gain a shard");
-            lock(&self.status.failures).insert(shard.partition, error);
-            sleep(pause).await;
-            pause = MAX_PAUSE.min(2 * pause);
+            tracing::warn!(node_id = self.context.local.node, shard = %replica, ?error, "the program has failed to gain a shard");
+            counter!(GAINS, "set" => status.name.to_string(), "outcome" => "failed").increment(1);
+            status.note_trouble(replica.partition, &error);
+            if first_failure.get_or_insert_with(Instant::now).elapsed() >= FAIL_TIME {
+                self.service
+                    .note_failure(status, replica.partition, began.elapsed());
+            }
+            sleep(pauses.advance()).await;
         }
+    }
+
+    /// Calls `gain` of the program once, and reports it while it hangs.
+    async fn try_gain(&self, program: &impl ShardOwner<Data = D>, lead: &Lead) -> Result<Gained<D>, String> {
+        let number = lead.replica().partition;
+        let is_moving = watch::Sender::new(false);
+        let shard = Shard {
+            lead: lead.clone(),
+            is_moving: is_moving.subscribe(),
+        };
+        let gain = AssertUnwindSafe(async { program.gain(shard.clone()).await });
+        let result = tokio::select! {
+            biased;
+            result = gain.catch_unwind() => result,
+            never = self.report_hang(number) => match never {},
+        };
+        let returned = result.map_err(|panic| format!("it has panicked: {}", panic_text(&*panic)))?;
+        let open = Arc::new(Open {
+            shard,
+            data: Arc::new(returned.map_err(|error| error.to_string())?),
+            calls: Lifecycle::default(),
+            awaited_calls: Lifecycle::default(),
+            last_calls: Lifecycle::default(),
+        });
+        Ok(Gained { open, is_moving })
+    }
+
+    /// Reports the gain of the shard `number` as slow, and later as failed. Dropped when the gain returns.
+    async fn report_hang(&self, number: u32) -> Infallible {
+        sleep(SLOW_GAIN).await;
+        let cause = format!("`gain` has not returned within {SLOW_GAIN:?}");
+        self.status.note_trouble(number, &cause);
+        let hang_time = lock(&self.status.fitness).hang_time();
+        sleep(hang_time.saturating_sub(SLOW_GAIN)).await;
+        self.service.note_failure(&self.status, number, hang_time);
+        pending().await
     }
 
     /// Waits for the running calls of a shard, and tells the program of the loss.
     async fn close(&self, program: &impl ShardOwner<Data = D>, open: &Open<D>) {
-        let shard = open.lead.replica();
+        let id = open.shard.id();
+        let shard = open.shard.lead.replica();
+        let node_id = self.context.local.node;
         let time = self.context.lifecycle.finish_time().min(MAX_STEP_TIME);
-        open.calls.stop();
+
+        lock(&self.service.closing).insert(id, Priority::Awaited);
         let deadline = Instant::now() + time;
-        let mut cut = open.calls.finish(time).await;
-        open.awaited_calls.stop();
-        cut.extend(
-            open.awaited_calls
-                .finish(deadline.saturating_duration_since(Instant::now()))
-                .await,
-        );
-        let lost = program.lose(Arc::clone(&open.data));
-        if timeout(MAX_STEP_TIME, lost).await.is_err() {
-            cut.push("`lose`".into());
+        let mut cut = finish(&open.calls, deadline).await;
+        cut.extend(finish(&open.awaited_calls, deadline).await);
+
+        lock(&self.service.closing).insert(id, Priority::Last);
+        let deadline = Instant::now() + time;
+        let lost = in_shard(id, async { program.lose(Arc::clone(&open.data)).await });
+        match timeout_at(deadline, AssertUnwindSafe(lost).catch_unwind()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(panic)) => {
+                tracing::error!(node_id, %shard, panic = panic_text(&*panic), "`lose` has panicked")
+            }
+            Err(_) => cut.push("`lose`".into()),
         }
+        cut.extend(finish(&open.last_calls, deadline).await);
+        lock(&self.service.closing).remove(&id);
+
         if cut.is_empty() {
             return;
         }
-        let cut = format!(
-            "work of shard {shard} did not end in time, and was cut: {}",
-            cut.join(", ")
-        );
-        tracing::warn!(node_id = self.context.local.node, "{cut}");
+        let work = cut.join(", ");
+        tracing::warn!(node_id, %shard, work, "work of a shard did not end in time, and was cut");
+        counter!(CUTS, "set" => self.status.name.to_string()).increment(1);
         if self.context.stage() > Stage::Up {
-            *lock(&self.status.cut) = Some(cut);
+            lock(&self.status.cut).insert(shard.partition, work);
         }
     }
+}
 
-    /// Runs `handler` with the data of the shard of `request`, if this node owns it. The outer error is the node's, and
-    /// the inner one the handler's.
-    pub(super) async fn call<M: OwnerMethod, F: Future<Output = Result<M::Response, Rejection>>>(
-        &self,
-        request: M::Request,
-        priority: Priority,
-        handler: impl FnOnce(Arc<D>, M::Request) -> F,
-    ) -> Result<Result<M::Response, Rejection>, Rejection> {
-        let number = rivven_hashring::key_partition(M::key(&request).as_ref(), self.status.count);
-        let found = self.open.borrow().get(&number).cloned();
-        let open = match found {
-            Some(open) => open,
-            None => self.await_gain(number).await?,
-        };
-        let work = open.calls.begin(M::NAME).or_else(|| match priority {
-            Priority::Ordinary => None,
-            Priority::Awaited => open.awaited_calls.begin(M::NAME),
-        });
-        let work = work.ok_or_else(|| self.not_owned(number))?;
-        open.lead.check()?;
-        let answer = tokio::select! {
-            biased;
-            answer = in_shard((open.lead.replica().topic_id, number), handler(Arc::clone(&open.data), request)) => answer,
-            () = work.cut() => return Err(Rejection::maybe_executed("the shard has moved, and the handler has not ended in time")),
-        };
-        // The handler may have taken so long that another node owns the shard.
-        if open.lead.check().is_err() && open.lead.ready().await.is_err() {
-            return Err(Rejection::maybe_executed(
-                "the node has lost the shard during the call",
-            ));
-        }
-        Ok(answer)
-    }
-
-    /// Waits briefly for a shard that this node is about to open. Any other call must go to the owner at once.
-    async fn await_gain(&self, number: u32) -> Result<Arc<Open<D>>, Rejection> {
-        let is_gaining = self.published.read(|state| {
-            let set = state.map().topic(self.status.name.as_ref());
-            let shard = set.and_then(|set| set.partition(number));
-            shard.is_some_and(|shard| {
-                shard.leader_start() == Some(self.context.start()) && shard.hand_over_to().is_none()
-            })
-        });
-        if !is_gaining {
-            return Err(self.not_owned(number));
-        }
-        let mut open = self.open.subscribe();
-        let opened = timeout(GAIN_WAIT, open.wait_for(|all| all.contains_key(&number))).await;
-        let found = opened.ok().and_then(|all| all.ok()?.get(&number).cloned());
-        found.ok_or_else(|| {
-            let cause = format!(
-                "the owner in {} has not gained its shard in time",
-                self.status.name
-            );
-            Explanation::new(codes::NOT_OPEN, cause)
-                .with_remedy("see `rivven-node status`")
-                .into()
-        })
-    }
-
-    /// Refusal of a call for the shard `number`, after which the caller looks for the owner until its deadline.
-    fn not_owned(&self, number: u32) -> Rejection {
-        let set = &self.status.name;
-        let cause = format!("the called node does not own shard {number} of {set}");
-        let remedy = format!(
-            "check that the call names the set {set}, which serves this method, and see `rivven-node status`"
-        );
-        Explanation::new(codes::LEADERSHIP_SUPERSEDED, cause)
-            .with_remedy(remedy)
-            .into()
-    }
+/// Admits no more `calls`, and waits for the running ones. Returns the names of those that are cut at `deadline`.
+async fn finish(calls: &Lifecycle, deadline: Instant) -> Vec<String> {
+    calls.stop();
+    let time = deadline.saturating_duration_since(Instant::now());
+    calls.finish(time).await
 }
 
 /// Tells the controller that the shard is closed, until it knows or the duty has `ended`.

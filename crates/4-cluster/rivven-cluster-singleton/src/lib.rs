@@ -9,24 +9,28 @@
 //! Part of `rivven-cluster`, which re-exports what programs need. The other items serve the crates of that family,
 //! which require exactly this version, and may change in any release.
 
+mod failures;
+mod job;
 mod record;
 #[cfg(test)]
 mod tests;
 
 use std::{
-    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    convert::Infallible,
+    future::pending,
     pin::pin,
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use futures_util::future::BoxFuture;
+use metrics::{counter, gauge};
 use rivven_cluster_client::{
-    Kv, LockError, LockLost, ReadError, Swap,
-    kv::{Held, Holder, check_name},
+    BoxError, Kv, LockError, ReadError, Requester, Swap,
+    kv::{Holder, check_name},
 };
 use rivven_cluster_metadata::published::Published;
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, status::Stage};
@@ -35,15 +39,26 @@ use rivven_raft::{
     Consistency,
     keys::{KeyRange, KvEntry, KvStore, KvUpdate, WatchFrom},
 };
-use rivven_transport::{TaskGroup, Work};
-use rivven_types::NodeId;
+use rivven_transport::{TaskGroup, Work, panic_text};
+use rivven_types::{NodeId, internal::lock};
 use tokio::{
     sync::watch,
-    task::JoinHandle,
+    task::{JoinError, JoinHandle},
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use self::record::{Candidate, Record, may_run, may_take};
+pub use self::job::{JobResult, SingletonRun};
+use self::{
+    failures::Failures,
+    record::{Candidate, Record, may_run, may_take},
+};
+
+rivven_types::define_metrics! {
+    RUNNING = "rivven_singleton_running", Gauge, &["name"],
+        "Whether the job of a singleton runs on this node.";
+    RUNS = "rivven_singleton_runs_total", Counter, &["name", "outcome"],
+        "Runs of a job that have ended on this node, by outcome: returned, failed or cancelled.";
+}
 
 /// Prefix of the keys of all singletons.
 const SINGLETONS: &str = "rivven/singletons/";
@@ -59,9 +74,6 @@ pub fn held_by(kv: &KvStore, node: NodeId) -> usize {
 
 /// Time limit for writing that a job is free. Without the write, the others wait until this node is down.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Time until a node competes again for a job that has returned or panicked there.
-const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// Delay before a failed read or write is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -86,50 +98,6 @@ impl Singleton {
     }
 }
 
-/// Run of a singleton's job on this node, passed to the job. Clones refer to the same run.
-#[derive(Clone, Debug)]
-pub struct SingletonRun {
-    token: u64,
-    held: Held,
-    cancel: watch::Receiver<bool>,
-}
-
-impl SingletonRun {
-    /// Fencing token: higher than that of every earlier run, on whichever node. Send it with each request to a
-    /// protected resource, which must refuse lower ones than it has seen.
-    #[must_use]
-    pub const fn token(&self) -> u64 {
-        self.token
-    }
-
-    /// Whether no other run can have begun. Needs no message. After a failure it always fails.
-    ///
-    /// As with a [`LockGuard`](rivven_cluster_client::LockGuard::check), only the token protects what happens after the
-    /// check, and while the whole machine is suspended.
-    ///
-    /// # Errors
-    /// Another run may have begun. The job is about to be dropped.
-    pub fn check(&self) -> Result<(), LockLost> {
-        self.held.check()
-    }
-
-    /// Waits until the job has to end: the node shuts down or is drained, [`Singleton::stop`] was called, or
-    /// [`Self::check`] fails.
-    ///
-    /// Except in the last case, the job has the node's [finish time](rivven_transport::Lifecycle::finish_time) to end its
-    /// work, during which checks succeed.
-    ///
-    /// Cancel safety: a dropped future has no effect.
-    pub async fn cancelled(&self) {
-        let mut cancel = self.cancel.clone();
-        tokio::select! {
-            // An error means that the run is over.
-            _ = cancel.wait_for(|cancel| *cancel) => {}
-            () = self.held.lost() => {}
-        }
-    }
-}
-
 /// Node that competes for a job, and runs it.
 #[derive(Debug)]
 pub struct JobHost {
@@ -139,8 +107,10 @@ pub struct JobHost {
     pub context: Arc<Context>,
     /// Shows the nodes that may run a job.
     pub published: Arc<Published>,
-    /// Stores the record of the job.
-    pub kv: Kv,
+    /// Stores the record of the job, and makes the job's calls.
+    pub requester: Requester,
+    /// Whether the node has no data plane.
+    pub is_dataless: bool,
     /// Tasks of the node.
     pub tasks: TaskGroup,
 }
@@ -163,6 +133,9 @@ pub fn offer(host: JobHost, name: String, job: Job) -> Result<Singleton, LockErr
         key: format!("{SINGLETONS}{name}"),
         lease: lease(host.context.config.election_timeout_ms.end),
         stop: Arc::clone(&stop),
+        kv: host.requester.kv(),
+        failures: Mutex::new(Failures::new(&host.context, &name)),
+        name,
         host,
         job,
     };
@@ -175,12 +148,16 @@ fn lease(election_timeout_max_ms: u64) -> Duration {
     Duration::from_millis(election_timeout_max_ms) * 5 / 3
 }
 
-type Job = Box<dyn Fn(SingletonRun) -> BoxFuture<'static, ()> + Send + Sync>;
+/// Creates the future of a run. Code of the program runs only when that is polled.
+type Job = Box<dyn Fn(SingletonRun) -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync>;
 
 /// Competes for a job, and runs it.
 struct JobRunner {
     me: Candidate,
+    name: String,
     key: String,
+    kv: Kv,
+    failures: Mutex<Failures>,
     lease: Duration,
     host: JobHost,
     stop: Arc<watch::Sender<bool>>,
@@ -204,13 +181,17 @@ impl JobRunner {
             };
             let record = view.entry.as_ref();
             let record = record.and_then(|entry| serde_json::from_slice(&entry.value).ok());
-            let wait_in = |map: &PartitionMap| may_take(record.as_ref(), map, &self.me, self.lease);
+            let wait_in = |map: &PartitionMap| {
+                may_take(record.as_ref(), map, &self.me, self.lease).filter(|_| self.may_run(map))
+            };
             match wait_in(&view.map) {
                 Some(wait) => self.take(view.entry.map(|entry| entry.mod_revision), wait).await,
                 None => tokio::select! {
                     () = self.stopped() => {}
                     () = self.changed(view.revision) => {}
                     () = self.applied(|map| wait_in(map).is_some()) => {}
+                    // Another node runs the job, and keeps running it.
+                    never = self.recover() => match never {},
                 },
             }
         }
@@ -231,7 +212,7 @@ impl JobRunner {
     /// Waits until the record is changed after `revision`, or the watch fails.
     async fn changed(&self, revision: u64) {
         let range = KeyRange::key(self.key.clone());
-        if let Ok(mut watch) = self.host.kv.watch(range, WatchFrom::Revision(revision + 1)) {
+        if let Ok(mut watch) = self.kv.watch(range, WatchFrom::Revision(revision + 1)) {
             loop {
                 match watch.next().await {
                     Ok(KvUpdate::Changes { .. }) => return,
@@ -247,8 +228,7 @@ impl JobRunner {
     /// releases it.
     async fn take(&self, expected: Option<u64>, wait: Duration) {
         let lifecycle = &self.host.context.lifecycle;
-        let name = self.key.strip_prefix(SINGLETONS).unwrap_or(&self.key);
-        let Some(work) = lifecycle.begin(format!("singleton {name}")) else {
+        let Some(work) = lifecycle.begin(format!("singleton {}", self.name)) else {
             tokio::select! {
                 _ = lifecycle.resumed() => {}
                 () = self.stopped() => {}
@@ -273,14 +253,15 @@ impl JobRunner {
         self.write(Some(token), Record::new(None, until_free)).await;
         drop(work);
         if ended == Ended::ByItself {
-            let _ = timeout(RESTART_DELAY, self.stopped()).await;
+            let pause = lock(&self.failures).pause();
+            let _ = timeout(pause, self.stopped()).await;
         }
     }
 
     /// Replaces the record, and returns the revision. `None` if another one was faster, or the outcome is unknown.
     async fn write(&self, expected: Option<u64>, record: Record) -> Option<u64> {
         let value = serde_json::to_vec(&record).ok()?;
-        let kv = self.host.kv.clone().with_timeout(RELEASE_TIMEOUT);
+        let kv = self.kv.clone().with_timeout(RELEASE_TIMEOUT);
         match kv.swap(&self.key, expected, Some(value.into())).await {
             Ok(Swap::Done { revision, .. }) => Some(revision),
             Ok(Swap::Conflict { .. }) => None,
@@ -301,21 +282,22 @@ impl JobRunner {
         let holder = Holder::new(asked, self.lease);
         let cancel = watch::Sender::new(false);
         let run = SingletonRun {
+            key: self.key.clone(),
             token,
             held: holder.held(),
             cancel: cancel.subscribe(),
+            requester: self.host.requester.clone(),
         };
         let held = run.held.clone();
         let node_id = self.me.start.node;
         tracing::info!(node_id, key = self.key, token, "a singleton starts here");
-        // A panic before the job's first `await` belongs to the job too.
-        let job = catch_unwind(AssertUnwindSafe(|| (self.job)(run)));
-        let job = async { job.unwrap_or_else(|panic| resume_unwind(panic)).await };
-        let mut job = self.host.tasks.spawn(job);
+        gauge!(RUNNING, "name" => self.name.clone()).set(1);
+        let mut job = self.host.tasks.spawn((self.job)(run));
         let mut lost = pin!(async {
             tokio::select! {
                 () = self.renew(token, asked, &holder) => {}
                 () = held.lost() => {}
+                never = self.recover() => match never {},
             }
         });
         let ended = tokio::select! {
@@ -336,9 +318,10 @@ impl JobRunner {
                 }
             }
         };
+        // A job may well fail because it was cancelled, or its check has failed.
+        let is_by_itself = ended.is_some() && !*cancel.borrow() && held.check().is_ok();
         // Must precede the release of the record.
         holder.end();
-        let has_ended = ended.is_some();
         let ended = match ended {
             Some(ended) => ended,
             None => {
@@ -346,14 +329,45 @@ impl JobRunner {
                 job.await
             }
         };
-        if ended.is_err_and(|error| error.is_panic()) {
-            tracing::error!(node_id, key = self.key, token, "the job of a singleton panicked");
+        self.note_end(error_of(ended), is_by_itself, asked.elapsed())
+    }
+
+    /// Logs and counts the end of a run that has lasted for the time `ran`.
+    fn note_end(&self, error: Option<String>, is_by_itself: bool, ran: Duration) -> Ended {
+        let node_id = self.me.start.node;
+        match &error {
+            Some(error) => tracing::error!(
+                node_id,
+                key = self.key,
+                ?error,
+                "the job of a singleton has failed"
+            ),
+            None => tracing::info!(node_id, key = self.key, "a singleton has ended here"),
         }
-        tracing::info!(node_id, key = self.key, token, "a singleton has ended here");
-        match has_ended && !*cancel.borrow() {
-            true => Ended::ByItself,
-            false => Ended::Cancelled,
+        let (outcome, ended) = match (is_by_itself, error) {
+            (false, _) => ("cancelled", Ended::Cancelled),
+            (true, None) => {
+                lock(&self.failures).clear();
+                ("returned", Ended::ByItself)
+            }
+            (true, Some(error)) => {
+                lock(&self.failures).add(&error, ran);
+                ("failed", Ended::ByItself)
+            }
+        };
+        gauge!(RUNNING, "name" => self.name.clone()).set(0);
+        counter!(RUNS, "name" => self.name.clone(), "outcome" => outcome).increment(1);
+        ended
+    }
+
+    /// Forgets the failures once the current run has lasted long enough. Dropped when that run ends.
+    async fn recover(&self) -> Infallible {
+        let time = lock(&self.failures).recovery_time();
+        if let Some(time) = time {
+            sleep(time).await;
+            lock(&self.failures).clear();
         }
+        pending().await
     }
 
     /// Waits until a cancelled job has used up the finish time.
@@ -362,7 +376,7 @@ impl JobRunner {
         sleep(context.lifecycle.finish_time()).await;
         // A shutdown cuts the job itself, and so can name it.
         if context.stage() > Stage::Up {
-            std::future::pending::<()>().await;
+            pending::<()>().await;
         }
     }
 
@@ -382,6 +396,10 @@ impl JobRunner {
                 Err(_) => Instant::now() + self.lease / 20,
             };
         }
+    }
+
+    fn may_run(&self, map: &PartitionMap) -> bool {
+        may_run(map, &self.me.start, self.host.is_dataless)
     }
 
     fn has_to_stop(&self) -> bool {
@@ -412,7 +430,18 @@ impl JobRunner {
     async fn must_move(&self) {
         tokio::select! {
             () = self.stopped() => {}
-            () = self.applied(|map| !may_run(map, &self.me.start)) => {}
+            () = self.applied(|map| !self.may_run(map)) => {}
+        }
+    }
+}
+
+/// Error or panic with which the task of a job has ended.
+fn error_of(ended: Result<Option<Result<(), BoxError>>, JoinError>) -> Option<String> {
+    match ended {
+        Ok(returned) => Some(returned?.err()?.to_string()),
+        Err(error) => {
+            let panic = error.try_into_panic().ok()?;
+            Some(format!("it has panicked: {}", panic_text(&*panic)))
         }
     }
 }
@@ -428,7 +457,7 @@ impl View {
 /// Reason why a run has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Ended {
-    /// The job has returned or panicked.
+    /// The job has returned, failed or panicked.
     ByItself,
     /// The job was cancelled or lost, or has not begun.
     Cancelled,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_partition::{Node, NodeStatus, PartitionMap, Start};
+use rivven_partition::{Node, NodeStatus, PartitionMap, Start, internal::work_weight};
 use serde::{Deserialize, Serialize};
 
 /// Contender for a job: one call of `Cluster::singleton`.
@@ -33,7 +33,7 @@ impl Record {
     }
 }
 
-/// Time that `me` must wait after it has taken the job, or `None` if it may not take it.
+/// Time that `me` must wait after it has taken the job, or `None` if it may not take it. The caller checks [`may_run`].
 ///
 /// `record` and `map` must be from one linearizable read. Without a record, somebody may have deleted it while the job
 /// ran, so the wait is the `lease` of this node.
@@ -43,9 +43,7 @@ pub(super) fn may_take(
     me: &Candidate,
     lease: Duration,
 ) -> Option<Duration> {
-    if !may_run(map, &me.start) {
-        return None;
-    }
+    node_of(map, &me.start)?;
     let Some(record) = record else {
         return Some(lease);
     };
@@ -58,12 +56,12 @@ pub(super) fn may_take(
 }
 
 /// Whether the node may run jobs: it is active, and has a weight unless no active node has one.
-pub(super) fn may_run(map: &PartitionMap, start: &Start) -> bool {
+pub(super) fn may_run(map: &PartitionMap, start: &Start, is_dataless: bool) -> bool {
     let is_active = |node: &Node| node.status == NodeStatus::Active;
     let Some(node) = node_of(map, start).filter(|node| is_active(node)) else {
         return false;
     };
-    node.weight() > 0 || !map.nodes().any(|node| is_active(node) && node.weight() > 0)
+    work_weight(map, node, is_dataless) > 0 || !map.nodes().any(|node| is_active(node) && node.weight() > 0)
 }
 
 /// Whether the process has ended, or the controller has given it up.

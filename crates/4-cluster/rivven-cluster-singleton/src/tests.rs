@@ -97,7 +97,7 @@ fn without_a_record_the_next_holder_waits_for_a_lease() {
 #[test]
 fn drained_nodes_run_jobs_only_among_themselves() {
     use NodeStatus::{Active, Down, Draining};
-    let may = |map: &PartitionMap, node| may_run(map, &candidate(node, 1).start);
+    let may = |map: &PartitionMap, node| may_run(map, &candidate(node, 1).start, true);
     let map = nodes(&[(1, Active, 0), (2, Active, 100), (3, Draining, 100)]);
     assert_eq!([1, 2, 3].map(|node| may(&map, node)), [false, true, false]);
     let map = nodes(&[(1, Active, 0), (2, Down, 100), (3, Active, 0)]);

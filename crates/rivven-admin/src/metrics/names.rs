@@ -1,6 +1,6 @@
 //! Definitions of all metrics of `GET /metrics`.
 
-use rivven_cluster::{raft, transport};
+use rivven_cluster::{monitoring, raft, transport};
 use rivven_types::{Metric, define_metrics};
 
 define_metrics! {
@@ -94,6 +94,8 @@ fn libraries() -> impl Iterator<Item = &'static Metric> {
         transport::METRICS,
         raft::monitoring::METRICS,
         raft::monitoring::LOG_METRICS,
+        monitoring::SHARD_METRICS,
+        monitoring::SINGLETON_METRICS,
     ]
     .into_iter()
     .flatten()

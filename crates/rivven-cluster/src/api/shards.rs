@@ -12,6 +12,8 @@ impl Cluster {
     /// The first node creates the set. Its name has the form of a topic's, and its count never changes: choose about ten
     /// times the largest number of nodes. A node with another count gets no shards, and reports `shards-not-served`.
     ///
+    /// The node is ready only once it has gained a shard of the set, and while it fails none that other nodes can gain.
+    ///
     /// # Errors
     /// [`StartError::InvalidService`]: the name or the count is not valid, or this node serves the set already.
     pub fn shards<O: ShardOwner>(
@@ -20,7 +22,7 @@ impl Cluster {
         count: u32,
         owner: O,
     ) -> Result<Shards<O::Data>, StartError> {
-        self.0.shards.serve(self.kv(), name, count, owner)
+        self.0.shards.serve(Requester::from(self), name, count, owner)
     }
 
     /// [`Requester::call_owner`] from this node, which need not serve the set.

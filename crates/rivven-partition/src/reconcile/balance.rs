@@ -188,6 +188,11 @@ fn move_leader(view: &View<'_>, key: PartitionKey, cell: &Cell, at: usize) -> Ch
 /// Whether balancing may give leaders to a node: it is alive, active, and has been back and able to lead for long
 /// enough.
 pub(super) fn is_recipient(view: &View<'_>, slot: Slot) -> bool {
+    view.of(slot).availability == Availability::Available && is_settled(view, slot)
+}
+
+/// Whether a node has been active for long enough to get work from nodes that do it well.
+pub(super) fn is_settled(view: &View<'_>, slot: Slot) -> bool {
     let node = view.map.nodes.at(slot);
     let settled = |node: &Node| {
         let hold_ms = view.map.effective().leader_return_hold_ms() << node.flaps.min(MAX_FLAPS);
@@ -195,7 +200,6 @@ pub(super) fn is_recipient(view: &View<'_>, slot: Slot) -> bool {
         let up = view.now_ms.checked_sub(node.since_ms);
         up.is_none_or(|up| up >= hold_ms)
     };
-    view.of(slot).availability == Availability::Available
-        && !view.has_failed_to_lead(slot)
+    !view.has_failed_to_lead(slot)
         && node.is_some_and(|node| node.status == NodeStatus::Active && settled(node))
 }

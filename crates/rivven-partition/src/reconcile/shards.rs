@@ -4,6 +4,9 @@
 //! *server* gets a share by its weight. A shard stays with its owner as long as the shares allow that. Otherwise the hash
 //! ring chooses among the servers that lack shards, so a node that returns mostly gets the same shards again.
 //!
+//! A shard also leaves its owner for a server of a better [`Rank`]. So a shard that fails everywhere visits each server
+//! once, and then stays. Before all that, a server gets the one shard that it asks for as its trial.
+//!
 //! A move uses the steps of any partition:
 //!
 //! | The owner | Steps |
@@ -11,17 +14,21 @@
 //! | serves | `Begin` adds the successor, `HandOver` asks the owner to release the shard, and `Finish` elects the successor |
 //! | is gone | `Begin` elects the successor, which waits for the owner's lease to end, and `Finish` removes the old replica |
 
+mod rank;
+pub(crate) mod server;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_hashring::DEFAULT_VIRTUAL_NODES;
+use rivven_types::NodeId;
 
-use super::{
-    balance::is_recipient,
-    view::{Availability, View},
+use self::{
+    rank::{Candidate, Rank},
+    server::ShardServer,
 };
+use super::view::View;
 use crate::{
     PartitionChange, PartitionCommand, Start, Step, Topic, TopicId,
     cell::{Cell, Slot},
@@ -34,23 +41,15 @@ const RELEASE_MS: u64 = 130_000;
 /// One command for each set of shards that needs a change.
 pub(super) fn commands(
     view: &View<'_>,
-    servers: &BTreeMap<TopicId, BTreeSet<Start>>,
+    servers: &BTreeMap<TopicId, Vec<ShardServer>>,
+    slow: &BTreeSet<NodeId>,
 ) -> Vec<PartitionCommand> {
-    let sets = view.map.topics.shard_sets();
-    let planned = sets.filter_map(|set| Planner::new(view, set, servers.get(&set.id)).command());
+    let planned = view.map.topics.shard_sets().filter_map(|set| {
+        let servers = servers.get(&set.id).into_iter().flatten();
+        let candidates = servers.filter_map(|server| Candidate::new(view, server, slow));
+        Planner::new(view, set, candidates.collect()).command()
+    });
     planned.collect()
-}
-
-/// Number of shards that a server has, and should have.
-#[derive(Clone, Copy, Debug)]
-struct Share {
-    /// Shards that it owns or is about to get, without those that it is about to lose.
-    count: u64,
-    /// Exact share, rounded down and up.
-    least: u64,
-    most: u64,
-    /// Whether the node has been back for long enough to get shards from servers that work.
-    is_settled: bool,
 }
 
 /// Change of one shard.
@@ -65,46 +64,24 @@ struct Planner<'a> {
     view: &'a View<'a>,
     set: &'a Topic,
     /// Nodes whose registered process serves the set, and is not known to be gone.
-    servers: BTreeSet<Slot>,
-    /// Servers that may get shards.
-    shares: BTreeMap<Slot, Share>,
+    servers: BTreeMap<Slot, Candidate<'a>>,
     /// Built when the first shard moves.
     ring: Option<RingWalks>,
 }
 
 impl<'a> Planner<'a> {
-    fn new(view: &'a View<'a>, set: &'a Topic, starts: Option<&BTreeSet<Start>>) -> Self {
-        let nodes = &view.map.nodes;
-        let slot_of = |start: &Start| {
-            let slot = nodes.slot(start.node)?;
-            let is_current = nodes.at(slot)?.registration.start() == *start;
-            (is_current && view.of(slot).availability != Availability::Gone).then_some(slot)
-        };
-        let servers: BTreeSet<Slot> = starts.into_iter().flatten().filter_map(slot_of).collect();
-        let is_available = |slot: &Slot| view.of(*slot).availability == Availability::Available;
-        let available = Vec::from_iter(servers.iter().copied().filter(is_available));
-        let total_weight: u64 = available.iter().map(|slot| view.weight(*slot)).sum();
-        let share_of = |slot: Slot| {
-            let weighted = u64::from(set.partition_count()) * view.weight(slot);
-            let share = Share {
-                count: 0,
-                least: weighted / total_weight.max(1),
-                most: weighted.div_ceil(total_weight.max(1)),
-                is_settled: is_recipient(view, slot),
-            };
-            (slot, share)
-        };
+    fn new(view: &'a View<'a>, set: &'a Topic, mut servers: BTreeMap<Slot, Candidate<'a>>) -> Self {
+        rank::divide(set.partition_count(), &mut servers);
         let mut planner = Self {
             view,
             set,
             servers,
-            shares: available.into_iter().map(share_of).collect(),
             ring: None,
         };
         for cell in set.cells.iter() {
             let next_owner = successor(cell).or_else(|| planner.owner(cell));
-            if let Some(share) = next_owner.and_then(|slot| planner.shares.get_mut(&slot)) {
-                share.count += 1;
+            if let Some(server) = next_owner.and_then(|slot| planner.servers.get_mut(&slot)) {
+                server.count += 1;
             }
         }
         planner
@@ -114,9 +91,10 @@ impl<'a> Planner<'a> {
         let set = self.set;
         let mut changes = BTreeMap::new();
         for (number, cell) in (0..).zip(set.cells.iter()) {
-            let change = match successor(cell) {
-                Some(to) => self.continue_move(cell, to),
-                None => self.replace_owner(number, cell),
+            let change = match (successor(cell), self.owner(cell)) {
+                (Some(to), _) => self.continue_move(cell, to),
+                (None, Some(owner)) => self.improve_owner(number, owner),
+                (None, None) => self.replace_owner(number, cell),
             };
             changes.extend(change.map(|change| (number, change)));
         }
@@ -135,42 +113,63 @@ impl<'a> Planner<'a> {
     /// Owner of a shard, if its process serves the set.
     fn owner(&self, cell: &Cell) -> Option<Slot> {
         let leader = cell.leader().filter(|leader| self.view.is_current(*leader))?;
-        self.servers.contains(&leader.slot).then_some(leader.slot)
+        self.servers.contains_key(&leader.slot).then_some(leader.slot)
     }
 
-    /// Begins to move a shard whose owner is gone or leaving.
-    fn replace_owner(&mut self, number: u32, cell: &Cell) -> Option<Change> {
-        let holder = cell.replicas().first()?.slot;
-        if let Some(owner) = self.owner(cell) {
-            let is_leaving = self.view.of(owner).availability == Availability::Leaving;
-            let to = is_leaving.then(|| self.choose(number)).flatten()?;
+    /// Begins to move a shard to a server that asks for it, or that is better than its `owner`.
+    fn improve_owner(&mut self, number: u32, owner: Slot) -> Option<Change> {
+        let own = *self.servers.get(&owner)?;
+        if !own.is_alive || own.tries(number) {
+            return None;
+        }
+        if let Some((&to, _)) = self.servers.iter().find(|(_, server)| server.tries(number)) {
             return Some(self.begin(owner, to));
         }
-        // A server that is leaving is better than none.
-        let is_leaving = |slot: &Slot| self.view.of(*slot).availability == Availability::Leaving;
-        let fallback = self.servers.iter().copied().find(is_leaving);
-        Some(match self.choose(number).or(fallback) {
-            Some(to) if to == holder => Change::sole(Step::Stay, to, true),
-            Some(to) => Change::sole(Step::Begin(vec![self.view.map.nodes.id(to)]), to, true),
-            None => cell.leader().map(|_| Change::sole(Step::Stay, holder, false))?,
+        let successors = self.servers.values().filter(|server| server.is_successor());
+        let best = successors.map(|server| server.rank(number)).min()?;
+        if !own.gives_way(number, best) {
+            return None;
+        }
+        let to = self.choose(number, best)?;
+        Some(self.begin(owner, to))
+    }
+
+    /// Elects a server for a shard whose owner is gone. A server that is drained is better than none.
+    fn replace_owner(&mut self, number: u32, cell: &Cell) -> Option<Change> {
+        let holder = cell.replicas().first()?.slot;
+        let alive = self.servers.values().filter(|server| server.is_alive);
+        let best = alive.map(|server| server.rank(number)).min();
+        let Some(to) = best.and_then(|best| self.choose(number, best)) else {
+            return cell.leader().map(|_| Change::sole(Step::Stay, holder, false));
+        };
+        self.servers.entry(to).and_modify(|server| server.count += 1);
+        Some(match to == holder {
+            true => Change::sole(Step::Stay, to, true),
+            false => Change::sole(Step::Begin(vec![self.view.map.nodes.id(to)]), to, true),
         })
     }
 
     /// Begins to move a shard from a server that has too many, to one of the first `walk_length` servers on the ring.
     fn even_out(&mut self, number: u32, cell: &Cell, walk_length: usize) -> Option<Change> {
         let owner = self.owner(cell)?;
-        let own = *self.shares.get(&owner)?;
-        let takes = |share: &Share| {
-            let lacks = share.count < share.least && own.count > own.least;
-            let relieves = share.count < share.most && own.count > own.most;
-            share.is_settled && (lacks || relieves)
-        };
-        if !self.shares.values().any(takes) {
+        let own = *self.servers.get(&owner)?;
+        if !own.has_share() || own.tries(number) {
             return None;
         }
-        let to = self.take(number, walk_length, takes)?;
-        self.shares.entry(owner).and_modify(|share| share.count -= 1);
-        Some(self.begin(owner, to))
+        // Otherwise the trials of a deploy would gather the shards of all small sets on its last node.
+        let may_return = walk_length == 1 && own.least == 0 && own.has_restarted();
+        let shards = self.set.partition_count();
+        let takes = |server: &Candidate<'_>| {
+            let lacks = server.count < server.least && own.count > own.least;
+            let relieves = server.count < server.most && (own.count > own.most || may_return);
+            server.takes_spare(number, shards) && (lacks || relieves)
+        };
+        if !self.servers.values().any(takes) {
+            return None;
+        }
+        let sharers = self.walk(number).filter(|(_, server)| server.has_share());
+        let (to, _) = sharers.take(walk_length).find(|(_, server)| takes(server))?;
+        (to != owner).then(|| self.begin(owner, to))
     }
 
     /// Next step of a shard that moves to the server `to`.
@@ -181,7 +180,7 @@ impl<'a> Planner<'a> {
         if is_elected {
             return Some(Change::sole(Step::Finish, to, owner == Some(to)));
         }
-        let is_wanted = self.shares.contains_key(&to);
+        let is_wanted = self.servers.get(&to).is_some_and(Candidate::is_successor);
         let stay = |step| Change {
             step,
             in_sync: vec![from, to],
@@ -207,7 +206,10 @@ impl<'a> Planner<'a> {
         })
     }
 
-    fn begin(&self, owner: Slot, to: Slot) -> Change {
+    /// First step of a move from `owner`. Counts the shard for `to`.
+    fn begin(&mut self, owner: Slot, to: Slot) -> Change {
+        self.servers.entry(owner).and_modify(|server| server.count -= 1);
+        self.servers.entry(to).and_modify(|server| server.count += 1);
         Change {
             step: Step::Begin(vec![self.view.map.nodes.id(to)]),
             in_sync: vec![owner, to],
@@ -215,31 +217,34 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Chooses a server for a shard that must move, and counts the shard for it.
-    fn choose(&mut self, number: u32) -> Option<Slot> {
-        self.take(number, usize::MAX, |share| share.count < share.least)
-            .or_else(|| self.take(number, usize::MAX, |share| share.count < share.most))
+    /// Chooses a server of `rank` for a shard that must move.
+    fn choose(&mut self, number: u32, rank: Rank) -> Option<Slot> {
+        let equals = self
+            .walk(number)
+            .filter(|(_, server)| server.rank(number) == rank);
+        // Of several with the same excess, this is the first on the ring.
+        let (chosen, _) = equals.min_by_key(|(_, server)| server.excess())?;
+        Some(chosen)
     }
 
-    /// Counts a shard for the first server on the ring that `takes` it.
-    fn take(&mut self, number: u32, walk_length: usize, takes: impl Fn(&Share) -> bool) -> Option<Slot> {
+    /// Live servers, in the order of the ring for the shard `number`.
+    fn walk(&mut self, number: u32) -> impl Iterator<Item = (Slot, &Candidate<'a>)> {
         let nodes = &self.view.map.nodes;
+        let servers = &self.servers;
         let ring = self.ring.get_or_insert_with(|| {
-            let ids = self.shares.keys().map(|slot| nodes.id(*slot));
-            RingWalks::new(DEFAULT_VIRTUAL_NODES, ids, &self.set.name)
+            let alive = servers.iter().filter(|(_, server)| server.is_alive);
+            let ids = Vec::from_iter(alive.map(|(slot, _)| nodes.id(*slot)));
+            RingWalks::new(DEFAULT_VIRTUAL_NODES, ids.into_iter(), &self.set.name)
         });
-        let walk = ring.walk(number).take(walk_length);
-        let mut slots = walk.filter_map(|node| nodes.slot(node));
-        let chosen = slots.find(|slot| self.shares.get(slot).is_some_and(&takes))?;
-        self.shares.entry(chosen).and_modify(|share| share.count += 1);
-        Some(chosen)
+        let slots = ring.walk(number).filter_map(|node| nodes.slot(node));
+        slots.filter_map(|slot| Some((slot, servers.get(&slot)?)))
     }
 
     /// Converts the changes into a command, which names the starts of the servers in them.
     fn describe(&self, changes: BTreeMap<u32, Change>) -> Option<PartitionCommand> {
         let nodes = &self.view.map.nodes;
         let named = changes.values().flat_map(|change| &change.in_sync);
-        let named = named.filter(|slot| self.servers.contains(slot));
+        let named = named.filter(|slot| self.servers.contains_key(slot));
         let starts: BTreeSet<Start> = named
             .filter_map(|slot| Some(nodes.at(*slot)?.registration.start()))
             .collect();

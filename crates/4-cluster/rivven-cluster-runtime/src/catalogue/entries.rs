@@ -706,6 +706,16 @@ catalogue! {
         remedy: "do what the message says; the node tries again by itself",
         command: OnNode("rivven-node status --node"),
     }
+    /// The handler of a call has panicked three times in short succession, or has failed ten times in a row.
+    HandlerFailing("handler-failing", Degraded, "a handler keeps failing") {
+        remedy: "remove the cause that the message names, or deploy a corrected program; the problem ends by itself",
+        command: OnNode("rivven-node status --node"),
+    }
+    /// The job of a singleton has returned an error or panicked three times in a row on this node.
+    SingletonFailing("singleton-failing", Degraded, "a singleton keeps failing") {
+        remedy: "remove the cause that the message names, or deploy a corrected program; the problem ends when the job runs",
+        command: OnNode("rivven-node status --node"),
+    }
     /// A readiness check of the node has failed for some seconds, so a load balancer sends it no requests. The cluster is unhealthy if no node is ready.
     NodeNotReady("node-not-ready", Degraded, "it is not ready") {
         remedy: "remove the cause that the check names; the problem ends when the check passes",

@@ -6,6 +6,9 @@ use rivven_types::{Explain, NodeId, internal::lock};
 
 use crate::{Problem, ProblemKind};
 
+/// Number of problems with the same code that a status lists, so that it fits into one message.
+const MAX_OF_CODE: usize = 16;
+
 /// Problems that an operator must fix, by code or by another key.
 #[derive(Debug)]
 pub struct Problems<K = String> {
@@ -39,8 +42,19 @@ impl<K: Ord> Problems<K> {
         }
     }
 
+    /// The problems, up to [`MAX_OF_CODE`] of each code.
     pub(crate) fn list(&self) -> Vec<Problem> {
-        lock(&self.known).values().cloned().collect()
+        let known = lock(&self.known);
+        let mut counts = BTreeMap::<&str, usize>::new();
+        let mut listed = Vec::new();
+        for problem in known.values() {
+            let count = counts.entry(&problem.code).or_default();
+            *count += 1;
+            if *count <= MAX_OF_CODE {
+                listed.push(problem.clone());
+            }
+        }
+        listed
     }
 }
 

@@ -1,7 +1,5 @@
 //! Owners of shards, as nodes serve a set, are drained and die.
 
-use rivven_types::NodeId;
-
 use super::*;
 use crate::{
     Liveness, NodeStatus, PartitionError, PartitionState, Reconciler, TopicSpec, place,
@@ -18,6 +16,8 @@ struct World {
     state: PartitionState,
     members: Members,
     servers: Vec<NodeId>,
+    /// Changes what each server declares.
+    declare: fn(&mut ShardServer),
 }
 
 impl World {
@@ -38,6 +38,7 @@ impl World {
             state,
             members,
             servers: servers.to_vec(),
+            declare: |_| {},
         };
         world.settle();
         world
@@ -48,7 +49,8 @@ impl World {
         for _ in 0..10 {
             let map = self.state.map();
             let start = |node: &NodeId| map.node(*node).unwrap().registration.start();
-            let servers = self.servers.iter().map(start).collect();
+            let mut servers = Vec::from_iter(self.servers.iter().map(start).map(ShardServer::new));
+            servers.iter_mut().for_each(self.declare);
             let mut reconciler = Reconciler::default();
             reconciler.set_shard_servers([(map.topic("carts").unwrap().id, servers)].into());
             let commands = reconciler.reconcile(&self.state, &self.members, NOW_MS);
@@ -172,4 +174,85 @@ fn a_state_with_shards_is_restored_from_its_serialised_form() {
     let restored: PartitionState = postcard::from_bytes(&bytes).unwrap();
     assert_eq!(restored.map().loads, world.state.map().loads);
     assert_eq!(postcard::to_vec(&restored).unwrap(), bytes);
+}
+
+impl World {
+    fn set_weight(&mut self, node: NodeId, weight: u16) {
+        let weight = Some(weight);
+        apply(&mut self.state, PartitionCommand::SetNodeWeight { node, weight });
+    }
+}
+
+#[test]
+fn an_unproven_server_gets_only_its_trial_even_from_a_drained_one() {
+    let mut world = World::new(&[1]);
+    world.servers.push(2);
+    world.declare = |server| {
+        if server.start.node == 2 {
+            server.is_unproven = true;
+            server.trial = Some(7);
+        }
+    };
+    set_status(&mut world.state, 1, NodeStatus::Draining);
+    world.settle();
+    assert_eq!(world.counts(), [11, 1, 0, 0]);
+    assert_eq!(world.owners()[7], 2);
+}
+
+#[test]
+fn a_broken_server_loses_all_its_shards() {
+    let mut world = World::new(&[1, 2, 3]);
+    world.declare = |server| {
+        if server.start.node == 2 {
+            server.is_unproven = true;
+            server.failed.insert(0);
+        }
+    };
+    world.settle();
+    assert_eq!(world.counts(), [6, 0, 6, 0]);
+}
+
+#[test]
+fn a_shard_that_has_failed_everywhere_stays_and_blocks_no_drain() {
+    let mut world = World::new(&[1, 2, 3]);
+    let before = world.owners();
+    world.declare = |server| server.failed = [0].into();
+    world.settle();
+    assert_eq!(world.owners(), before);
+    set_status(&mut world.state, before[0], NodeStatus::Draining);
+    world.settle();
+    assert!(!world.owners().contains(&before[0]));
+}
+
+#[test]
+fn servers_without_a_weight_share_evenly_unless_another_has_one() {
+    let mut world = World::new(&[2]);
+    for node in 2..=4 {
+        world.set_weight(node, 0);
+    }
+    world.servers = vec![2, 3, 4];
+    world.settle();
+    assert_eq!(world.counts(), [0, 4, 4, 4]);
+    set_status(&mut world.state, 2, NodeStatus::Draining);
+    world.settle();
+    assert_eq!(world.counts(), [0, 0, 6, 6]);
+    world.servers.push(1);
+    world.settle();
+    assert_eq!(world.counts(), [12, 0, 0, 0]);
+}
+
+#[test]
+fn a_node_without_records_shares_with_those_that_have_some() {
+    let mut world = World::new(&[1]);
+    let changes = [("in-sync".to_owned(), Some("reported".to_owned()))].into();
+    apply(
+        &mut world.state,
+        PartitionCommand::Configure { topic: None, changes },
+    );
+    world.set_weight(2, 0);
+    world.set_weight(3, 0);
+    world.servers = vec![1, 2, 3];
+    world.declare = |server| server.is_dataless = server.start.node == 2;
+    world.settle();
+    assert_eq!(world.counts(), [6, 6, 0, 0]);
 }
