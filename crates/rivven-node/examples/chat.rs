@@ -4,7 +4,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use futures_util::future::try_join_all;
-use rivven_node::{App, Call, Client, Cluster, Context, Entity, Handle, Result};
+use rivven_node::{App, Call, Client, Cluster, Context, Entity, Handle, Result, errors::ErrorClass};
 use serde::{Deserialize, Serialize};
 
 /// Number of lines that a room keeps. Each call stores the whole room, so a longer history belongs in a topic.
@@ -102,7 +102,12 @@ async fn listen(client: &Client, name: &str) -> Result<()> {
     let mut changes = client.entity::<Room>(name).with_timeout(TIMEOUT).watch();
     let mut heard = 0;
     while heard < LINES {
-        let mut lines = changes.next().await?.unwrap_or_default().lines;
+        let mut lines = match changes.next().await {
+            Ok(room) => room.unwrap_or_default().lines,
+            // The watch goes on once the cluster answers again.
+            Err(error) if error.kind() == ErrorClass::Unavailable => continue,
+            Err(error) => return Err(error.into()),
+        };
         lines.retain(|(number, _)| *number > heard);
         for (number, say) in lines {
             heard += 1;
