@@ -81,6 +81,13 @@ fn the_programs_shown_are_the_compiled_ones() {
             "docs/services.md",
             &["crates/rivven-node/tests/node/services/outbox.rs"],
         ),
+        (
+            "docs/keys.md",
+            &[
+                "tests/programs/keys/manual.rs",
+                "tests/programs/keys/manual_mirror.rs",
+            ],
+        ),
         ("docs/locks.md", &["tests/programs/locks/manual.rs"]),
         ("docs/partitions.md", &["crates/rivven-cluster/examples/embed.rs"]),
         (

@@ -8,12 +8,10 @@ use std::{
     error::Error,
     io::{BufRead as _, BufReader, Read as _},
     process::{Command, Stdio, id},
-    str,
     time::Duration,
 };
 
-use rivven_cluster::{Cluster, ClusterConfig, Consistency};
-use tokio::time::sleep;
+use rivven_cluster::{Cluster, ClusterConfig};
 
 /// Starts this program three times, each as a node of its own.
 fn main() -> Result<(), Box<dyn Error>> {
@@ -45,18 +43,14 @@ async fn count(dir: &str, node: usize) -> Result<(), Box<dyn Error>> {
     let config = ClusterConfig::dev_cluster(dir, 3)?.swap_remove(node - 1);
     let cluster = Cluster::start(config).await?;
     cluster.wait_ready(Duration::from_secs(30)).await?;
-    let kv = cluster.kv();
-    for own in 1..=20 {
-        // Each process counts in a key of its own, so it may repeat a write whose outcome is unknown.
-        while kv.put(format!("counter/{node}"), own.to_string()).await.is_err() {}
+    let counter = cluster.key::<u32>("counter");
+    for _ in 0..20 {
+        counter.update(|count| *count += 1).await?;
     }
+    let mut watch = counter.watch();
     let mut total = 0;
     while total < 60 {
-        sleep(Duration::from_millis(10)).await;
-        let parts = kv.list("counter/", 3, Consistency::Linearizable).await?;
-        let number = |text| str::from_utf8(text).ok()?.parse::<u32>().ok();
-        let sum: Option<u32> = parts.iter().map(|(_, part)| number(&part.value)).sum();
-        total = sum.ok_or("not a number")?;
+        total = watch.next().await?.unwrap_or(0);
     }
     println!("process {} on node {node} sees {total}", id());
     std::io::stdin().read_to_end(&mut Vec::new())?;

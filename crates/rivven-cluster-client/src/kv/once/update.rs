@@ -71,6 +71,8 @@ struct Turn {
     /// Number of conflicts since the last success.
     conflicts: u32,
     paused_until: Option<Instant>,
+    /// Time that an attempt after a conflict needs. An update that gives up earlier is certainly not done.
+    attempt_time: Duration,
 }
 
 struct Batch {
@@ -164,7 +166,7 @@ impl Kv {
             }
             let now = Instant::now();
             let start = turn.paused_until.map_or(now, |until| until.max(now));
-            if start >= deadline {
+            if start + turn.attempt_time >= deadline {
                 return Err(busy());
             }
             if start > now {
@@ -224,7 +226,7 @@ impl Kv {
         let committed = self.until(deadline).txn(batch.txn(&queue.key)).await;
         let committed = committed.map_err(|error| error.explain())?;
         if committed.succeeded {
-            turn.conflicts = 0;
+            *turn = Turn::default();
             return Ok(true);
         }
         if !batch.guards.is_empty() {
@@ -234,6 +236,8 @@ impl Kv {
         }
         turn.conflicts = turn.conflicts.saturating_add(1);
         let pause = self.pause(turn.conflicts, began.elapsed(), committed.revision);
+        // A read and a write, with as much again in reserve.
+        turn.attempt_time = (4 * began.elapsed()).min(LONGEST_PAUSE);
         turn.paused_until = Some(Instant::now() + pause);
         Ok(false)
     }

@@ -1,8 +1,8 @@
-//! Tests of proposals in a session of their own.
+//! Tests of proposals in a session of their own, and in the sessions of a pool.
 
 use std::assert_matches;
 
-use rivven_raft_client::system::SystemResponse;
+use rivven_raft_client::{session::SessionPool, system::SystemResponse};
 use rivven_transport_rpc::LinkProfile;
 
 use super::*;
@@ -132,4 +132,54 @@ async fn a_named_session_is_refused_below_its_level_and_with_an_id_of_the_log() 
         let opened = submitter.proposer().submit_system(&open, WITHIN).await;
         assert_matches!(&opened, Err(ProposeError::Refused(refusal)) if refusal.code == code);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pool_opens_few_sessions_for_any_number_of_proposals_and_closes_them() {
+    let network = MemoryNetwork::new();
+    let (nodes, client) = group_at(&network, 9).await;
+    let submitter = Submitter::of_client(&client, WITHIN);
+    let pool = SessionPool::default();
+    let put = || pool.propose::<KvStore>(&submitter, KvCommand::put("k", "v"));
+    put().await.unwrap();
+    put().await.unwrap();
+    assert_eq!((version(&nodes[0]).await, nodes[0].session_count()), (2, 1));
+
+    for written in futures_util::future::join_all((0..2_500).map(|_| put())).await {
+        written.unwrap();
+    }
+    assert_eq!(version(&nodes[0]).await, 2_502);
+    assert!(nodes[0].session_count() <= 16);
+    pool.close(&submitter).await;
+    assert_eq!((version(&nodes[0]).await, nodes[0].session_count()), (2_502, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pool_replaces_a_lost_session_unless_the_proposal_may_have_been_applied() {
+    let network = MemoryNetwork::new();
+    let (nodes, client) = group_at(&network, 9).await;
+    let submitter = Submitter::of_client(&client, WITHIN);
+    let pool = SessionPool::default();
+    let put = || pool.propose::<KvStore>(&submitter, KvCommand::put("k", "v"));
+    let lose_session = async || {
+        let session = pool.open_session().unwrap();
+        nodes[0].submitter(WITHIN).close(session).await.unwrap();
+    };
+    put().await.unwrap();
+    lose_session().await;
+    put().await.unwrap();
+    assert_eq!(version(&nodes[0]).await, 2);
+
+    for node in 1..=3 {
+        network.cut(node, CLIENT);
+    }
+    let meanwhile = async {
+        sleep(Duration::from_millis(100)).await;
+        lose_session().await;
+        sleep(Duration::from_secs(5)).await;
+        network.heal();
+    };
+    let (written, ()) = tokio::join!(put(), meanwhile);
+    assert_eq!(written.unwrap_err().outcome(), Outcome::Unknown);
+    assert_eq!(version(&nodes[0]).await, 3);
 }
