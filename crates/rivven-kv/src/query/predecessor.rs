@@ -79,14 +79,12 @@ impl PredecessorQuery {
                 Ordering::Greater => has_follower = true,
             }
         }
-        ahead.sort_unstable();
-        let ahead: Vec<&str> = ahead.into_iter().map(|(_, key)| key).collect();
         Predecessor {
             revision,
             is_present: own.is_some(),
-            key: ahead.last().map(|key| (*key).to_owned()),
+            key: ahead.iter().max().map(|(_, key)| (*key).to_owned()),
             ahead: ahead.len(),
-            turn: Turn::decide(&ahead, own.unwrap_or(HolderLimit::SHARED), has_follower),
+            turn: Turn::decide(ahead, own.unwrap_or(HolderLimit::SHARED), has_follower),
         }
     }
 }

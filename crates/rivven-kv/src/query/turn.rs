@@ -53,6 +53,11 @@ impl HolderLimit {
         others < self.0 as usize
     }
 
+    /// Whether a contender with this limit never holds beside the one with `key`.
+    fn excludes(self, key: &str) -> bool {
+        self == Self::EXCLUSIVE || Self::of_key(key) == Self::EXCLUSIVE
+    }
+
     fn is_counted(self) -> bool {
         self != Self::EXCLUSIVE && self != Self::SHARED
     }
@@ -90,17 +95,21 @@ pub enum Turn {
 }
 
 impl Turn {
-    /// Decides for a contender with the limit `own`. The keys `ahead` of it are in the order of their creation.
-    pub(super) fn decide(ahead: &[&str], own: HolderLimit, has_follower: bool) -> Self {
+    /// Decides for a contender with the limit `own`, from the creation revisions and keys `ahead` of it, in any order.
+    pub(super) fn decide(ahead: Vec<(u64, &str)>, own: HolderLimit, has_follower: bool) -> Self {
         // Only the contenders after the last one that excludes this one can hold beside it.
-        let excludes = |key: &&str| own.min(HolderLimit::of_key(key)) == HolderLimit::EXCLUSIVE;
-        let peer_count = ahead.iter().rev().take_while(|key| !excludes(key)).count();
-        let (earlier, peers) = ahead.split_at(ahead.len() - peer_count);
+        let barrier = ahead.iter().copied().filter(|(_, key)| own.excludes(key)).max();
+        let mut peers = ahead;
+        peers.retain(|peer| Some(*peer) > barrier);
+        // The order among shared contenders decides nothing, and commands wait during a sort.
+        if peers.iter().any(|(_, key)| HolderLimit::of_key(key).is_counted()) {
+            peers.sort_unstable();
+        }
 
         let mut smallest = HolderLimit::SHARED;
         let mut waiters = 0;
         let mut last_counted_waiter = None;
-        for (place, key) in peers.iter().enumerate() {
+        for (place, (_, key)) in peers.iter().enumerate() {
             let limit = HolderLimit::of_key(key);
             smallest = smallest.min(limit);
             if !smallest.has_room(place) {
@@ -108,12 +117,12 @@ impl Turn {
                 last_counted_waiter = limit.is_counted().then_some(*key).or(last_counted_waiter);
             }
         }
-        match (last_counted_waiter, earlier.last()) {
+        match (last_counted_waiter, barrier) {
             (Some(key), _) => Self::AfterWaiter {
                 key: key.to_owned(),
                 waiters,
             },
-            (None, Some(key)) => Self::AfterRelease((*key).to_owned()),
+            (None, Some((_, key))) => Self::AfterRelease(key.to_owned()),
             (None, None) if smallest.min(own).has_room(peers.len()) => Self::Hold {
                 must_signal: own.is_counted() && has_follower,
             },
@@ -188,7 +197,9 @@ mod tests {
             }
             let keys: Vec<&str> = self.contenders.iter().map(|(key, _)| key.as_str()).collect();
             let own = HolderLimit::of_key(keys[place]);
-            let turn = Turn::decide(&keys[..place], own, place + 1 < keys.len());
+            let mut ahead: Vec<_> = (0..).zip(keys[..place].iter().copied()).collect();
+            ahead.reverse();
+            let turn = Turn::decide(ahead, own, place + 1 < keys.len());
             if turn == (Turn::Hold { must_signal: true }) {
                 self.changed(place);
             }
