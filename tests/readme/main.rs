@@ -49,6 +49,7 @@ fn settings(page: &str, title: &str) -> Vec<(String, String)> {
 fn the_programs_shown_are_the_compiled_ones() {
     for (page, sources) in [
         ("README.md", &["crates/rivven-cluster/examples/hello.rs"][..]),
+        ("docs/singletons.md", &["tests/programs/singletons/manual.rs"]),
         ("docs/shards.md", &["crates/rivven-cluster/examples/carts.rs"]),
         (
             "docs/deploys.md",

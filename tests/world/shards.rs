@@ -201,8 +201,9 @@ fn a_failed_gain_another_count_and_the_name_of_a_topic_are_reported() {
         for host in &hosts[..2] {
             host.stop().await;
             host.boot().await;
-            world.settle().await;
+            sleep(5 * SECOND).await;
         }
+        world.settle().await;
         let one = hosts[0].cluster().unwrap();
         one.partitions().delete_topic("few").await.unwrap();
         sleep(15 * SECOND).await;

@@ -5,7 +5,7 @@
 
 use std::{error::Error, time::Duration};
 
-use rivven_cluster::{Cluster, ClusterConfig};
+use rivven_cluster::Cluster;
 use tokio::{
     sync::mpsc,
     time::{Instant, timeout},
@@ -16,28 +16,21 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 #[tokio::main]
 pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
-    let dir = tempfile::tempdir()?;
-    let mut nodes = Vec::new();
-    for config in ClusterConfig::dev_cluster(dir.path(), 3)? {
-        nodes.push(Cluster::start(config).await?);
-    }
+    let mut nodes = Vec::from(Cluster::dev::<3>().await?);
     let (begun, mut runs) = mpsc::unbounded_channel();
     for node in &nodes {
-        node.wait_ready(Duration::from_secs(30)).await?;
         let id = node.node_id();
         let begun = begun.clone();
-        node.singleton("billing", move |run| {
-            let begun = begun.clone();
-            async move {
-                println!(
-                    "node {id} sends the invoices, with the fencing token {}",
-                    run.token()
-                );
-                let _ = begun.send(id);
-                // One invoice after the other, each with the token, until the job has to end.
-                while run.check().is_ok() && timeout(PAUSE, run.cancelled()).await.is_err() {}
-                println!("node {id} stops");
+        node.singleton("billing", async move |run| {
+            let token = run.token();
+            println!("node {id} sends the invoices, with the fencing token {token}");
+            begun.send(id)?;
+            // One invoice after the other, each with the token, until the job has to end.
+            while timeout(PAUSE, run.cancelled()).await.is_err() {
+                run.check()?;
             }
+            println!("node {id} stops");
+            Ok(())
         })?;
     }
 

@@ -77,6 +77,19 @@ pub fn movable(kv: &KvStore, map: &PartitionMap, node: NodeId, is_alive: impl Fn
     shards.map(|shard| u64::from(shard.leader() == Some(node))).sum()
 }
 
+/// Names of the sets that work on `node`, and whose other servers have all failed or are untried.
+pub fn proven_only_on(kv: &KvStore, map: &PartitionMap, node: NodeId) -> Vec<String> {
+    let depends = |set: &TopicRef<'_>| {
+        let mut others = of_set(kv, set.name.as_ref());
+        others.retain(|server| is_current(map, server.start));
+        let own = others.extract_if(.., |server| server.start.node == node).next();
+        let works = own.is_some_and(|own| !own.is_unproven && own.failed.is_empty());
+        works && !others.is_empty() && others.iter().all(|server| server.is_unproven)
+    };
+    let sets = map.shard_sets().filter(depends);
+    sets.map(|set| set.name.to_string()).collect()
+}
+
 /// Waits until a key of any set may have changed after `revision`. Never ends without a revision.
 pub async fn changed(raft: &RaftHandle, revision: Option<u64>) {
     let Some(revision) = revision else {

@@ -7,8 +7,10 @@ use std::{
     time::Duration,
 };
 
+use rivven_cluster_controller::shard_servers;
 use rivven_cluster_runtime::status::Stage;
 use rivven_partition::{NodeStatus, PartitionMap};
+use rivven_raft::Consistency;
 use rivven_transport::{CallCtx, Lifecycle, Router, methods};
 use rivven_types::{NodeId, internal::lock};
 use tokio::time::sleep;
@@ -145,6 +147,14 @@ impl Drainer<'_> {
         let owned = Vec::from_iter(owned.take(MAX_NAMES));
         if !owned.is_empty() || !self.peers.may_be_alive(node) {
             return owned;
+        }
+        // The node may have lent its shards for a trial, and get them back.
+        let read = self.raft.read(Consistency::Stale, ASK_TIMEOUT, |state| {
+            shard_servers::proven_only_on(&state.kv, state.partitions.map(), node)
+        });
+        let lent = read.await.map(|read| read.value).unwrap_or_default();
+        if let Some(name) = lent.first() {
+            return vec![format!("the shards of {name}, which no other node has gained")];
         }
         let asked = self
             .context

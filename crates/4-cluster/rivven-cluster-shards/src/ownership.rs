@@ -35,6 +35,9 @@ const SLOW_GAIN: Duration = Duration::from_secs(10);
 /// Time for which a gain must keep failing before its shard goes to another node.
 const FAIL_TIME: Duration = Duration::from_millis(600);
 
+/// Interval at which a closing shard looks whether its awaited calls have ended. They notify nobody while it admits more.
+const IDLE_INTERVAL: Duration = Duration::from_millis(5);
+
 /// First and longest pause after a failed gain.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
@@ -45,7 +48,7 @@ pub(crate) struct Open<D> {
     pub(crate) data: Arc<D>,
     /// Stopped when the shard moves, or a handler has panicked.
     pub(crate) calls: Lifecycle,
-    /// Calls with [`Priority::Awaited`]. They are admitted until `calls` have ended.
+    /// Calls with [`Priority::Awaited`]. They are admitted until `calls` and they themselves have ended.
     pub(crate) awaited_calls: Lifecycle,
     /// Calls with [`Priority::Last`]. They are admitted until `lose` has ended.
     pub(crate) last_calls: Lifecycle,
@@ -234,6 +237,8 @@ impl<D: Send + Sync + 'static> Owner<D> {
         lock(&self.service.closing).insert(id, Priority::Awaited);
         let deadline = Instant::now() + time;
         let mut cut = finish(&open.calls, deadline).await;
+        // An awaited call may call this shard again. That ends, because only shards that close make such calls.
+        let _ = timeout_at(deadline, idle(&open.awaited_calls)).await;
         cut.extend(finish(&open.awaited_calls, deadline).await);
 
         lock(&self.service.closing).insert(id, Priority::Last);
@@ -258,6 +263,13 @@ impl<D: Send + Sync + 'static> Owner<D> {
         if self.context.stage() > Stage::Up {
             lock(&self.status.cut).insert(shard.partition, work);
         }
+    }
+}
+
+/// Waits until none of `calls` runs, although it admits more.
+async fn idle(calls: &Lifecycle) {
+    while !calls.unfinished(calls.mark()).is_empty() {
+        sleep(IDLE_INTERVAL).await;
     }
 }
 

@@ -122,10 +122,13 @@ impl<'a> Planner<'a> {
         if !own.is_alive || own.tries(number) {
             return None;
         }
-        if let Some((&to, _)) = self.servers.iter().find(|(_, server)| server.tries(number)) {
+        // Without its last shard, a drained node would close to clients before the trial has ended.
+        let can_lend = !own.is_drained() || own.count > 1;
+        let asking = self.servers.iter().find(|(_, server)| server.tries(number));
+        if let Some((&to, _)) = asking.filter(|_| can_lend) {
             return Some(self.begin(owner, to));
         }
-        let successors = self.servers.values().filter(|server| server.is_successor());
+        let successors = self.servers.values().filter(|server| server.succeeds(Some(&own)));
         let best = successors.map(|server| server.rank(number)).min()?;
         if !own.gives_way(number, best) {
             return None;
@@ -180,7 +183,8 @@ impl<'a> Planner<'a> {
         if is_elected {
             return Some(Change::sole(Step::Finish, to, owner == Some(to)));
         }
-        let is_wanted = self.servers.get(&to).is_some_and(Candidate::is_successor);
+        let own = owner.and_then(|owner| self.servers.get(&owner));
+        let is_wanted = self.servers.get(&to).is_some_and(|server| server.succeeds(own));
         let stay = |step| Change {
             step,
             in_sync: vec![from, to],

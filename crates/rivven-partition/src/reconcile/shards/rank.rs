@@ -136,12 +136,16 @@ impl<'a> Candidate<'a> {
 
     /// Whether it asks for the shard `number` as its trial.
     pub(super) fn tries(&self, number: u32) -> bool {
-        self.server.trial == Some(number) && self.is_successor()
+        self.server.trial == Some(number) && self.succeeds(None)
     }
 
-    /// Whether it may get a shard from an owner that is alive.
-    pub(super) const fn is_successor(&self) -> bool {
-        self.is_alive && !self.reluctance.is_drained
+    /// Whether it may get a shard from `owner`. A drained server takes shards back only from a broken one.
+    pub(super) fn succeeds(&self, owner: Option<&Self>) -> bool {
+        self.is_alive && (!self.is_drained() || owner.is_some_and(|owner| owner.server.is_broken()))
+    }
+
+    pub(super) const fn is_drained(&self) -> bool {
+        self.reluctance.is_drained
     }
 
     /// Whether it may get the shard `number` of `shards` only to even out the shares.
