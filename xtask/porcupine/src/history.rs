@@ -26,6 +26,15 @@ pub(crate) enum Operation {
         /// `None` if unknown.
         paid: Option<bool>,
     },
+    /// Call that adds to a tally. Key 0 stands for its number of calls, and key 1 for the sum of their amounts.
+    Add {
+        /// No two calls have the same amount, so a doubled call cannot pass for another one of unknown outcome.
+        amount: Value,
+        /// Both keys after the call; `None` if unknown.
+        total: Option<[Value; 2]>,
+    },
+    /// Linearizable read of both keys of a tally.
+    Total([Value; 2]),
     /// Step in the life of one job of a queue. A history has either these or operations on keys.
     Job(JobStep),
 }

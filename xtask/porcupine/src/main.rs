@@ -60,6 +60,11 @@ impl Model for Pair {
                 }
                 paid.is_none_or(|paid| paid == pays)
             }
+            Operation::Add { amount, total } => {
+                next = [state[0] + 1, state[1] + amount];
+                total.is_none_or(|total| total == next)
+            }
+            Operation::Total(found) => found == *state,
             Operation::Job(step) => return job_step(*state, step),
         };
         (legal, next)
@@ -193,6 +198,27 @@ mod tests {
         ]));
         assert!(!linearizable(&[funded, pay(1, false, Some(false))]));
         assert!(!linearizable(&[pay(0, true, None), get(0, 10)]));
+    }
+
+    #[test]
+    fn a_call_to_a_tally_is_neither_lost_nor_doubled() {
+        let add = |amount, total: Option<[Value; 2]>| (Add { amount, total }, total.is_some());
+        let first = add(10, Some([1, 10]));
+        let unknown = add(11, None);
+        for (history, expected) in [
+            (&[first, add(12, Some([2, 22])), (Total([2, 22]), true)][..], true),
+            (&[first, unknown, add(12, Some([2, 22]))], true),
+            (&[first, unknown, add(12, Some([3, 33]))], true),
+            // Lost.
+            (&[first, add(12, Some([1, 12]))], false),
+            (&[first, (Total([0, 0]), true)], false),
+            // Doubled, also where the number of calls alone would fit.
+            (&[first, add(12, Some([3, 34]))], false),
+            (&[first, unknown, add(12, Some([3, 32]))], false),
+            (&[first, unknown, (Total([3, 32]), true)], false),
+        ] {
+            assert_eq!(linearizable(history), expected, "{history:?}");
+        }
     }
 
     #[test]

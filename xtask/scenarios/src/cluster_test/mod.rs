@@ -49,12 +49,15 @@ use self::{
     scenario::Scenario,
 };
 
-pub use self::nemesis::{etcd::Etcd, node as embedding_node, states::releases as state_releases};
+pub use self::nemesis::{
+    entities::program as entity_program, etcd::Etcd, node as embedding_node,
+    states::releases as state_releases,
+};
 
 /// Selection and settings of the scenarios.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Scenarios to run. Default: all except upgrades, `nemesis`, `states`, `records`, the mistakes, `exhaustion`, `under-load`, those with etcd,
+    /// Scenarios to run. Default: all except upgrades, `nemesis`, `states`, `records`, `entities`, the mistakes, `exhaustion`, `under-load`, those with etcd,
     /// `kafka-clients`, `monitoring`, `soak` and `pods`, which need further programs.
     #[arg(value_name = "NAME")]
     names: Vec<Scenario>,
@@ -72,7 +75,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
     /// Duration of the load before a fault is injected, in seconds; default 1. For `nemesis`, `states` and `records`, the duration of the
-    /// whole run; default 60. For `monitoring`, the length of a minute in the alert rules; default 2. For `soak`, the duration of the load
+    /// whole run; default 60. For `entities`, that of the faults, of which three always occur. For `monitoring`, the length of a minute in the alert rules; default 2. For `soak`, the duration of the load
     /// in all phases together; default 7200. Each phase occurs however short that is, and its checks take further time.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=14_400))]
     duration: Option<u64>,

@@ -82,6 +82,9 @@ pub(super) enum Scenario {
     ExactlyOnce,
     /// the same with the example `carts`, whose callers also ask nodes that are not the owner: no two owners act at once
     Shards,
+    /// entities and typed keys through a kill, a pause, a cut, the nemesis, a broken release and a deploy that adds fields:
+    /// no call is lost or doubled
+    Entities,
     /// an application with calls, a service, a state, a lock, a singleton, a consumer and shards goes through restarts,
     /// drains, an upgrade of its types and a scale-down: nothing fails, is cut or is repeated
     Deploy,
@@ -144,6 +147,7 @@ impl Scenario {
                     | Self::Haproxy
                     | Self::ExactlyOnce
                     | Self::Shards
+                    | Self::Entities
                     | Self::Deploy
                     | Self::Mistakes
                     | Self::AllMistakes
@@ -170,6 +174,7 @@ impl Scenario {
                 | Self::Haproxy
                 | Self::ExactlyOnce
                 | Self::Shards
+                | Self::Entities
                 | Self::BesideEtcd
                 | Self::UnderLoad
                 | Self::EtcdUnderLoad
@@ -216,6 +221,7 @@ impl Scenario {
                 | Self::Haproxy
                 | Self::ExactlyOnce
                 | Self::Shards
+                | Self::Entities
                 | Self::Mistakes
                 | Self::AllMistakes
                 | Self::Exhaustion
@@ -280,6 +286,7 @@ impl Scenario {
             Self::Haproxy => nemesis::random::run_behind(context, Extra::Records, Spread::ByHaproxy).await,
             Self::ExactlyOnce => nemesis::random::run(context, Extra::CountedRecords).await,
             Self::Shards => nemesis::random::run(context, Extra::Shards).await,
+            Self::Entities => nemesis::random::run(context, Extra::Entities).await,
             Self::Deploy => deploy::run(context).await,
             Self::Mistakes => nemesis::mistakes::some(context).await,
             Self::AllMistakes => nemesis::mistakes::all(context).await,

@@ -10,6 +10,9 @@ use xtask_support::program;
 
 use super::history::Record;
 
+/// Verdict of the checker on a history that has no legal order.
+const ILLEGAL: &str = "is not linearizable";
+
 /// Built checker.
 #[derive(Debug)]
 pub(super) struct Checker {
@@ -42,5 +45,14 @@ impl Checker {
         let said = String::from_utf8_lossy(&output.stderr);
         anyhow::ensure!(output.status.success(), "porcupine: {}", said.trim());
         Ok(())
+    }
+
+    /// Fails unless the checker finds that `history` is not linearizable.
+    pub(super) fn check_rejects(&self, history: Vec<Record>) -> anyhow::Result<()> {
+        match self.check(&[history]) {
+            Ok(()) => anyhow::bail!("porcupine accepts {}", self.histories.display()),
+            Err(error) if error.to_string().contains(ILLEGAL) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 }

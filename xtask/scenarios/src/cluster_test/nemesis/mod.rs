@@ -9,6 +9,7 @@ pub(crate) mod carts;
 mod checker;
 mod client_host;
 pub(super) mod comparison;
+pub(super) mod entities;
 pub(super) mod etcd;
 mod every_service;
 mod exactly_once;
@@ -71,13 +72,23 @@ async fn deploy(context: &mut Context<'_>, node: NodeId, program: &Path) -> anyh
 }
 
 async fn restart_as(context: &mut Context<'_>, node: NodeId, program: &Path) -> anyhow::Result<()> {
+    stop(context, node).await?;
+    start_as(context, node, program)
+}
+
+/// Stops `node` with SIGTERM.
+async fn stop(context: &mut Context<'_>, node: NodeId) -> anyhow::Result<()> {
+    let status = context.harness.node_mut(node)?.terminate(STEP_LIMIT).await?;
+    ensure!(status.success(), "node {node} ended with {status} after SIGTERM");
+    Ok(())
+}
+
+fn start_as(context: &mut Context<'_>, node: NodeId, program: &Path) -> anyhow::Result<()> {
     say(format_args!(
         "node {node} restarts as {}",
         program.file_name().unwrap_or_default().display()
     ));
     let process = context.harness.node_mut(node)?;
-    let status = process.terminate(STEP_LIMIT).await?;
-    ensure!(status.success(), "node {node} ended with {status} after SIGTERM");
     process.set_binary(program);
     process.start()
 }

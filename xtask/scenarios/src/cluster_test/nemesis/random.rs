@@ -16,7 +16,7 @@ use super::{
     balancer::{Balancer, Spread},
     checker::Checker,
     client_host::ClientHost,
-    exactly_once,
+    entities, exactly_once,
     fault::{Fault, Injected},
     healed, probes,
     probes::{Attempt, Probes, first_success},
@@ -62,7 +62,7 @@ pub(super) struct Nemesis {
     further_failures: usize,
 }
 
-/// With states, the nodes are upgraded at the end.
+/// With states or entities, the nodes are upgraded at the end.
 pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, extra: Extra) -> anyhow::Result<()> {
     run_behind(context, extra, Spread::InTurn).await
 }
@@ -78,6 +78,7 @@ pub(in crate::cluster_test) async fn run_behind(
         Extra::Everything => context.install(super::every_service::PROGRAM)?,
         Extra::CountedRecords => context.install(exactly_once::PROGRAM)?,
         Extra::Shards => context.install(super::carts::PROGRAM)?,
+        Extra::Entities => entities::install(context)?,
         Extra::Nothing => {}
     }
     let balancer = Balancer::start(context, spread)?;
@@ -93,7 +94,17 @@ pub(in crate::cluster_test) async fn run_behind(
     healed(context).await?;
     let mut workload = Workload::start(context, &clients, extra, 0).await?;
     let began = Instant::now();
-    nemesis.run(context, &workload, duration).await?;
+    if extra == Extra::Entities {
+        for (node, fault) in entities::faults(context) {
+            nemesis.strike(context, &workload, node, fault).await?;
+        }
+        if let Some(rest) = duration.checked_sub(began.elapsed()) {
+            nemesis.run(context, &workload, rest).await?;
+        }
+        Box::pin(entities::upgrade(context, &clients, &workload)).await?;
+    } else {
+        nemesis.run(context, &workload, duration).await?;
+    }
     if extra == Extra::States {
         states::upgrade(context).await?;
         let commands = workload.commands().into_iter().min().unwrap_or_default();
@@ -141,6 +152,29 @@ impl Nemesis {
                 .with_context(|| round.to_string())?;
             leader = healed(context).await.with_context(|| format!("after {round}"))?;
         }
+        Ok(())
+    }
+
+    /// Keeps one fault in place until the other nodes have taken over. Leaves the cluster healthy.
+    async fn strike(
+        &mut self,
+        context: &mut Context<'_>,
+        workload: &Workload,
+        node: NodeId,
+        fault: Fault,
+    ) -> anyhow::Result<()> {
+        let title = format!("node {node} {fault:?}");
+        say(&title);
+        self.count(&fault);
+        let sick = [fault.inject(context, node).await?];
+        // The first check may count writes that were answered before the fault.
+        for _ in 0..2 {
+            let progress = self.progress(context, workload, &sick).await;
+            progress.with_context(|| title.clone())?;
+        }
+        let [injected] = sick;
+        injected.heal(context).await?;
+        healed(context).await.with_context(|| format!("after {title}"))?;
         Ok(())
     }
 

@@ -24,6 +24,7 @@ use super::{
     carts,
     checker::Checker,
     client_host::ClientHost,
+    entities::tallies::Tallies,
     exactly_once,
     history::{Operation, Record, TxnAnswer, Value},
     keys::{Access, name, parse, txn},
@@ -76,6 +77,8 @@ pub(in crate::cluster_test) enum Extra {
     CountedRecords,
     /// The example `carts`.
     Shards,
+    /// Calls to entities, and updates of typed keys.
+    Entities,
     /// All that `rivven-node` serves.
     RecordsAndLocks,
     /// Records, locks, states and shards.
@@ -122,7 +125,7 @@ struct Shared {
     state_writes: Vec<AtomicU64>,
     cart_writes: Vec<AtomicU64>,
     partition_writes: Vec<AtomicU64>,
-    /// Factor of the time limit of a write to a cart.
+    /// Factor of the time limit of a write to a cart or a tally.
     time_factor: AtomicU32,
     /// Number of times that a worker has got the lock.
     lock_grants: AtomicU64,
@@ -131,6 +134,7 @@ struct Shared {
     /// Error that has kept the clients over TCP from connecting, or has ended the [`Extra`] workload.
     failure: OnceLock<String>,
     jobs: Jobs,
+    tallies: Option<Tallies>,
 }
 
 /// Worker that reads and writes keys.
@@ -177,6 +181,7 @@ impl Workload {
             },
             failure: OnceLock::new(),
             jobs: Jobs::new(first),
+            tallies: (extra == Extra::Entities).then(Tallies::new),
         });
         let mut http = Vec::new();
         for node in context.harness.ids() {
@@ -204,19 +209,20 @@ impl Workload {
         Ok(workload)
     }
 
-    /// Multiplies the time limit of a write to a cart, which needs more round trips than any other operation.
+    /// Multiplies the time limit of a write to a cart or a tally, which needs more round trips than other operations.
     pub(super) fn set_time_factor(&self, factor: u32) {
         self.shared.time_factor.store(factor, Relaxed);
     }
 
-    /// Number of acknowledged writes of each state or partition.
+    /// Number of acknowledged writes of each state, partition, and worker with carts or tallies.
     pub(super) fn commands(&self) -> Vec<u64> {
         let shared = &self.shared;
         let counts = shared
             .state_writes
             .iter()
             .chain(&shared.cart_writes)
-            .chain(&shared.partition_writes);
+            .chain(&shared.partition_writes)
+            .chain(shared.tallies.iter().flat_map(Tallies::writes));
         counts.map(|count| count.load(Relaxed)).collect()
     }
 
@@ -247,6 +253,9 @@ impl Workload {
         let mut histories = Vec::from_iter(shared.histories().values().cloned());
         if shared.extra.has_states() {
             histories.extend(shared.jobs.finish(context)?);
+        }
+        if let Some(tallies) = &shared.tallies {
+            tallies.finish(context, checker)?;
         }
         checker.check(&histories)?;
         count_operations(context, &histories, time)?;
@@ -306,10 +315,11 @@ impl Shared {
             .zip(&self.state_writes)
             .flat_map(|state| [state; STATE_WORKERS])
             .chain((1..).zip(&tcp_states).zip(&self.tcp_counts.state_writes));
-        let (records, jobs, locks, ..) = tokio::join!(
+        let (records, jobs, locks, tallies, ..) = tokio::join!(
             self.run_records(client, tcp.as_ref()).inspect_err(note_failure),
             self.run_jobs(client, tcp.as_ref()).inspect_err(note_failure),
             self.run_locks(client, tcp.as_ref()).inspect_err(note_failure),
+            self.run_tallies(client, tcp.as_ref()).inspect_err(note_failure),
             join_all(of_carts.map(|(worker, adds)| self.shop(client, worker, nodes, adds))),
             join_all(of_keys.into_iter().map(|worker| self.work(worker))),
             join_all(of_states.map(|((number, accounts), commands)| self.pay(
@@ -325,7 +335,7 @@ impl Shared {
         if self.extra == Extra::States {
             states::charge_fees(client).await?;
         }
-        jobs.and(locks).and(records)
+        jobs.and(locks).and(tallies).and(records)
     }
 
     /// Reads both keys of every pair, which finds writes that were lost long after their pair was last used.
@@ -373,6 +383,15 @@ impl Shared {
         };
         let over_tcp = &tcp.context("jobs need a balancer")?.main;
         Box::pin(self.jobs.run(client, over_tcp, &self.stopped, puts)).await
+    }
+
+    /// Runs the callers of entities and typed keys, if the workload has them.
+    async fn run_tallies(&self, client: &Client, tcp: Option<&TcpClients<'_>>) -> anyhow::Result<()> {
+        let Some(tallies) = &self.tallies else {
+            return Ok(());
+        };
+        let over_tcp = &tcp.context("entities need a balancer")?.main;
+        Box::pin(tallies.run(client, over_tcp, &self.stopped, &self.time_factor)).await
     }
 
     /// Lets three clients contend for the lock, if the workload has locks.
