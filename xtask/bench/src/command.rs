@@ -48,8 +48,8 @@ enum Bench {
     Plan(bench::CommonArgs),
     /// The assignor of groups, and the time until a worker's partitions have moved.
     Group(bench::CommonArgs),
-    /// Calls to the owner of a key, against direct calls.
-    Shards(bench::CommonArgs),
+    /// Typed calls, entities and typed keys, against the calls and keys that they are built on.
+    Programs(bench::programs::Args),
     /// Cost of members, clients, watches, locks and partitions on rivven-node processes, against etcd.
     Scale(Box<bench::ScaleArgs>),
     /// The bank and the ledger of rivven-state, against our puts, hiqlite and a plain copy.
@@ -70,7 +70,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
         Command::Bench(Bench::Ring(args)) => bench::ring(root, &args),
         Command::Bench(Bench::Plan(args)) => bench::plan(root, &args),
         Command::Bench(Bench::Group(args)) => bench::group(root, &args),
-        Command::Bench(Bench::Shards(args)) => bench::shards(root, &args),
+        Command::Bench(Bench::Programs(args)) => bench::programs(root, &args),
         Command::Bench(Bench::Scale(args)) => bench::scale(root, &args),
         Command::Bench(Bench::State(args)) => bench::state(root, &args),
         Command::Bench(Bench::Store(args)) => bench::store(root, &args),
@@ -79,6 +79,9 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
         Command::BenchRaftNode(args) => bench::raft_node(&args),
         Command::BenchRaftFloor(args) => bench::raft_floor(&args),
         Command::BenchLogNode(args) => bench::log_node(&args),
+        Command::Run(args) if bench::programs::node::is_this_process() => {
+            bench::programs::node::main(&args).map(|()| true)
+        }
         Command::Run(args) => cluster_test::embedding_node::main(&args).map(|()| true),
     }
 }

@@ -7,17 +7,18 @@ mod cost;
 mod group;
 mod load;
 mod log;
+mod own_nodes;
 mod peer;
 mod peer_tls;
 mod plan;
 mod process;
+pub(crate) mod programs;
 mod raft;
 mod report;
 mod ring;
 mod rpc;
 mod runtime;
 mod scale;
-mod shards;
 mod state;
 mod store;
 mod stream_per_request;
@@ -70,9 +71,11 @@ pub(crate) fn group(root: &Path, args: &CommonArgs) -> Result<bool> {
     optimized(root, || runtime::with_one_worker()?.block_on(group::main(args)))
 }
 
-/// Runs `cargo xtask bench shards`.
-pub(crate) fn shards(root: &Path, args: &CommonArgs) -> Result<bool> {
-    optimized(root, || runtime::with_one_worker()?.block_on(shards::main(args)))
+/// Runs `cargo xtask bench programs`.
+pub(crate) fn programs(root: &Path, args: &programs::Args) -> Result<bool> {
+    optimized(root, || {
+        runtime::with_one_worker()?.block_on(programs::main(args))
+    })
 }
 
 /// Runs `cargo xtask bench raft`.

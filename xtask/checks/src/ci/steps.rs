@@ -43,6 +43,7 @@ const LONG: &[(Queue, Part)] = &[
     (Foreground, ("nemesis-5", Plain, Some("optimised"), &[&[NEMESIS_5]])),
     (Foreground, ("nemesis-states", Plain, None, &[&[NEMESIS_STATES]])),
     (Foreground, ("nemesis-records", Plain, Some("optimised"), &[&[NEMESIS_RECORDS]])),
+    (Foreground, ("nemesis-entities", Plain, None, &[&[NEMESIS_ENTITIES]])),
     (Foreground, ("deploys", Plain, None, &[DEPLOYS])),
     (Foreground, ("backups", Plain, None, &[BACKUPS])),
     (Foreground, ("exhaustion", Plain, None, &[&[EXHAUSTION]])),
@@ -180,6 +181,7 @@ const HOSTS: &[Row] = &[
     ("records", "xtask cluster-test --require-hosts records --seed 1 --duration 20"),
     ("quota", "test --workspace --test node -- --ignored the_advice_works_under_a_quota a_read_only_mount"),
     ("exactly-once", "xtask cluster-test --require-hosts exactly-once --seed 1 --duration 10"),
+    ("entities", "xtask cluster-test --require-hosts entities --seed 1 --duration 1"),
 ];
 
 #[rustfmt::skip]
@@ -240,6 +242,8 @@ const NEMESIS_STATES: Row = ("nemesis-states", "xtask cluster-test --require-hos
 #[rustfmt::skip]
 const NEMESIS_RECORDS: Row = ("nemesis-records", "xtask cluster-test --require-hosts records --duration 600 --release");
 #[rustfmt::skip]
+const NEMESIS_ENTITIES: Row = ("nemesis-entities", "xtask cluster-test --require-hosts entities --duration 600");
+#[rustfmt::skip]
 const NEMESIS_5: Row = ("nemesis-5", "xtask cluster-test --require-hosts nemesis --nodes 5 --duration 900 --release");
 
 const BACKUPS: &[Row] = &[
@@ -278,7 +282,7 @@ const BENCHMARKS: &[Row] = &[
     ("bench-ring", "ring"),
     ("bench-plan", "plan"),
     ("bench-group", "group"),
-    ("bench-shards", "shards"),
+    ("bench-programs", "programs"),
     ("bench-store", "store"),
     ("bench-log", "log"),
     ("bench-backup", "backup"),
