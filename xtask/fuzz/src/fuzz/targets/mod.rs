@@ -6,7 +6,7 @@ use std::{net::SocketAddr, time::Duration};
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
-use rivven_cluster::ClusterConfig;
+use rivven_cluster::{ClusterConfig, configuration::Sections};
 use rivven_swim::{Identity, Settings, StreamEvent, Swim, SwimConfig, Time, Transmit};
 use rivven_transport::{BootEpoch, CallCtx, Caller, InstanceId, MemoryNetwork, PeerIdentity, Router};
 use tokio::runtime::Runtime;
@@ -19,6 +19,7 @@ mod gossip;
 mod identity;
 pub(crate) mod interface;
 mod node;
+mod programs;
 mod recording;
 mod records;
 mod replicated;
@@ -34,7 +35,7 @@ pub(crate) enum TargetName {
     Swim,
     /// Bodies of Raft calls, up to the point at which the node would process them.
     Raft,
-    /// The configuration file.
+    /// The configuration file, with a section of a program.
     Config,
     /// Frames of calls on a stream.
     Frames,
@@ -76,6 +77,12 @@ pub(crate) enum TargetName {
     Certificates,
     /// Input of `kv import`: exports of this program, of etcd and of Consul.
     Import,
+    /// The body of a typed call, and the headers of calls to owners and entities.
+    CallBody,
+    /// The stored JSON of a typed key: an update must keep its unknown fields.
+    TypedValue,
+    /// The stored state of an entity, and the receipts of its calls.
+    EntityData,
 }
 
 impl TargetName {
@@ -105,6 +112,9 @@ impl TargetName {
             Self::RecordStream => Box::new(records::Stream),
             Self::Certificates => Box::new(user_files::Certificates::new()?),
             Self::Import => Box::new(user_files::Import),
+            Self::CallBody => Box::new(programs::CallBody),
+            Self::TypedValue => Box::new(programs::TypedValue),
+            Self::EntityData => Box::new(programs::EntityData),
         })
     }
 }
@@ -278,13 +288,16 @@ struct Config;
 impl Target for Config {
     fn corpus(&self) -> Vec<Vec<u8>> {
         let whole = include_str!("../../../../../tests/promises/config.yaml");
-        vec![whole.into(), b"cluster:\n  node_id: 1\n".to_vec()]
+        let with_section = "cluster:\n  node_id: 1\nshop:\n  ports: [80, 443]\n  database: {url: x}\n";
+        vec![whole.into(), with_section.into()]
     }
 
     fn feed(&mut self, input: &[u8]) -> bool {
         if let Ok(text) = std::str::from_utf8(input) {
             // The parser must return, with or without an error.
             let _ = ClusterConfig::from_yaml_str(text, "fuzz").map(|config| config.validate());
+            let sections = Sections::split(text, "fuzz", &mut ClusterConfig::new(1));
+            let _ = sections.map(|mut sections| sections.read::<serde_json::Value>("shop"));
         }
         true
     }
