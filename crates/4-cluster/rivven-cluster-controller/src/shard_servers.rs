@@ -48,11 +48,12 @@ pub(crate) fn of_all_sets(kv: &KvStore, map: &PartitionMap) -> BySet {
     sets.map(|set| (set.id, of_set(kv, set.name.as_ref()))).collect()
 }
 
-/// Key of any set whose process has ended for good, with its revision.
-pub fn outdated(kv: &KvStore, map: &PartitionMap) -> Option<(String, u64)> {
+/// Up to `limit` keys of any sets whose processes have ended for good, each with its revision.
+pub fn outdated(kv: &KvStore, map: &PartitionMap, limit: usize) -> Vec<(String, u64)> {
     let has_ended = |entry: &KvEntry| server_in(entry).is_some_and(|server| !is_current(map, server.start));
-    let (key, entry) = kv.prefix(PREFIX).find(|(_, entry)| has_ended(entry))?;
-    Some((key.to_string(), entry.mod_revision))
+    let ended = kv.prefix(PREFIX).filter(|(_, entry)| has_ended(entry));
+    let keys = ended.map(|(key, entry)| (key.to_string(), entry.mod_revision));
+    keys.take(limit).collect()
 }
 
 /// Number of shards that `node` owns, in sets with another active server for which `is_alive` holds. A broken server

@@ -4,7 +4,7 @@
 
 use std::{future::pending, sync::Arc, time::Duration};
 
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, future::join_all, stream};
 use rivven_cluster_client::{Kv, WriteError};
 use rivven_cluster_controller::shard_servers as servers;
 use rivven_cluster_metadata::machine::ClusterState;
@@ -28,7 +28,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Least time between two rounds, in which changes gather.
 const ROUND_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Number of sets whose writes are in flight at a time.
+/// Number of writes that are in flight at a time.
 const MAX_WRITES: usize = 32;
 
 /// Next write for a set.
@@ -44,8 +44,8 @@ enum Step {
 struct Round {
     revision: u64,
     steps: Vec<(Arc<SetStatus>, Step)>,
-    /// Key of a process that has ended, with its revision.
-    outdated: Option<(String, u64)>,
+    /// Keys of processes that have ended, with their revisions.
+    outdated: Vec<(String, u64)>,
     /// Time of the next round if nothing changes.
     due: Option<Instant>,
 }
@@ -102,7 +102,7 @@ impl Offers {
     fn plan(&self, state: &ClusterState) -> Round {
         let mut round = Round {
             revision: state.kv.revision(),
-            outdated: servers::outdated(&state.kv, state.partitions.map()),
+            outdated: servers::outdated(&state.kv, state.partitions.map(), MAX_WRITES),
             ..Round::default()
         };
         for set in self.service.sets() {
@@ -157,10 +157,12 @@ impl Offers {
         let steps = std::mem::take(&mut round.steps);
         let writes = Vec::from_iter(steps.into_iter().map(|(set, step)| self.take_step(set, step)));
         let written: Vec<bool> = stream::iter(writes).buffer_unordered(MAX_WRITES).collect().await;
-        let mut has_failed = written.contains(&false);
-        if let Some((key, revision)) = &round.outdated {
-            has_failed |= self.kv.swap(key, Some(*revision), None).await.is_err();
+        let mut deletions = Vec::new();
+        for (key, revision) in &round.outdated {
+            deletions.push(self.kv.swap(key, Some(*revision), None));
         }
+        let deleted = join_all(deletions).await;
+        let has_failed = written.contains(&false) || deleted.iter().any(Result::is_err);
         round.is_due_by(has_failed.then(|| Instant::now() + RETRY_INTERVAL));
     }
 

@@ -38,6 +38,13 @@ const FAIL_TIME: Duration = Duration::from_millis(600);
 /// Interval at which a closing shard looks whether its awaited calls have ended. They notify nobody while it admits more.
 const IDLE_INTERVAL: Duration = Duration::from_millis(5);
 
+/// Least time from a gain to the next after a panic, so that repeated panics do not flood the program's database.
+const RESET_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Time after which a gain that hangs is dropped and repeated. It doubles each time, in case the gain is merely slow.
+const FIRST_GAIN_LIMIT: Duration = Duration::from_mins(5);
+const MAX_GAIN_LIMIT: Duration = Duration::from_hours(24);
+
 /// First and longest pause after a failed gain.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
@@ -133,12 +140,20 @@ impl<D: Send + Sync + 'static> Owner<D> {
                 () = status.ownerships.winding_down() => {}
             }
         });
+        let mut pause = Duration::ZERO;
         loop {
+            let gain = async {
+                if !pause.is_zero() {
+                    sleep(pause).await;
+                }
+                self.gain(program, &lead).await
+            };
             let gained = tokio::select! {
                 biased;
                 () = &mut ended => None,
-                gained = self.gain(program, &lead) => gained,
+                gained = gain => gained,
             };
+            let opened = Instant::now();
             lock(&status.troubles).remove(&number);
             let Some(Gained { open, is_moving }) = gained else {
                 return;
@@ -160,6 +175,7 @@ impl<D: Send + Sync + 'static> Owner<D> {
             }
             tracing::warn!(node_id = self.context.local.node, shard = %replica, "a handler has panicked, so its shard is gained anew");
             counter!(RESETS, "set" => status.name.to_string()).increment(1);
+            pause = RESET_INTERVAL.saturating_sub(opened.elapsed());
         }
     }
 
@@ -168,11 +184,14 @@ impl<D: Send + Sync + 'static> Owner<D> {
         let status = &self.status;
         let replica = lead.replica();
         let mut pauses = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
+        let mut limits = Backoff::new(FIRST_GAIN_LIMIT, MAX_GAIN_LIMIT);
         let mut first_failure = None;
         loop {
             lead.ready().await.ok()?;
             let began = Instant::now();
-            let error = match self.try_gain(program, lead).await {
+            let attempt = timeout(limits.pause(), self.try_gain(program, lead)).await;
+            let late = |_| format!("`gain` has not returned within {:?}", limits.advance());
+            let error = match attempt.map_err(late).flatten() {
                 Ok(gained) => {
                     counter!(GAINS, "set" => status.name.to_string(), "outcome" => "gained").increment(1);
                     self.service.note_gain(status, replica.partition, began.elapsed());

@@ -1,0 +1,173 @@
+//! [`Shards::on`]: serves typed calls to the owners of keys.
+//!
+//! The router has one handler for each name of a call. It opens the envelope, and passes the request on to the set that the
+//! envelope names. So several sets can serve one type of request.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    future::ready,
+    sync::{Arc, Mutex, Weak},
+};
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use rivven_cluster_client::{
+    BoxError, Call, Context, Requester,
+    calls::{Addressee, CallSpec, Envelope, Guarded, Handler, erase},
+};
+use rivven_cluster_runtime::StartError;
+use rivven_transport::{Caller, Rejection, identity::Role};
+use rivven_types::{codes, internal::lock};
+
+use crate::{
+    Shards,
+    calls::ShardCall,
+    nested::{NestedCalls, Priority},
+};
+
+impl<D: Send + Sync + 'static> Shards<D> {
+    /// Answers the calls `C` that are sent to `owner(set, key)`, for the keys that this node owns. `handler` gets the data of
+    /// the key's shard, and finds the key in [`Context::id`].
+    ///
+    /// Calls run concurrently, also those for one key, each with a clone of `handler`. A handler runs to its end, and may
+    /// call other owners. If it panics, the node gains the shard anew.
+    ///
+    /// # Errors
+    /// [`StartError::InvalidService`]: the name of `C` is not valid, or has a handler in this set already.
+    pub fn on<C, F, Fut>(&self, handler: F) -> Result<(), StartError>
+    where
+        C: Call,
+        F: FnOnce(Arc<D>, C, Context) -> Fut + Clone + Send + Sync + 'static,
+        Fut: Future<Output = Result<C::Answer, BoxError>> + Send + 'static,
+    {
+        self.add(Addressee::Owner, CallSpec::of::<C>(), erase(handler))
+    }
+
+    /// Like [`Self::on`], for a `handler` that decodes and encodes by itself.
+    ///
+    /// # Errors
+    /// As [`Self::on`].
+    #[doc(hidden)]
+    pub fn on_bytes(
+        &self,
+        addressee: Addressee,
+        spec: CallSpec,
+        handler: impl Fn(Arc<D>, Bytes, Context) -> BoxFuture<'static, Guarded> + Send + Sync + 'static,
+    ) -> Result<(), StartError> {
+        self.add(addressee, spec, Arc::new(handler))
+    }
+
+    fn add(&self, addressee: Addressee, spec: CallSpec, handler: Handler<Arc<D>>) -> Result<(), StartError> {
+        let served = Arc::new((Arc::clone(&self.owner), handler));
+        let in_shard: Handler<Priority> = Arc::new(move |priority, request, cx| {
+            let served = Arc::clone(&served);
+            let call = ShardCall {
+                name: spec.name,
+                priority,
+                is_long_poll: false,
+            };
+            let answer = async move {
+                let (owner, handler) = &*served;
+                let number = rivven_hashring::key_partition(cx.id().as_bytes(), owner.status.count);
+                owner
+                    .call_shard(number, call, |data| handler(data, request, cx))
+                    .await?
+            };
+            answer.boxed()
+        });
+        let set: &str = self.owner.status.name.as_ref();
+        let served = self
+            .typed
+            .served_call(addressee, spec, &self.calls, &self.requester);
+        let added = served.and_then(|served| served.add(set, in_shard));
+        added.map_err(|cause| StartError::InvalidService {
+            message: format!("shards {set}: {cause}"),
+        })
+    }
+}
+
+/// Typed calls that the sets of one node serve, by their names.
+///
+/// Only the router keeps them alive, because a handler may hold the node.
+#[derive(Debug, Default)]
+pub(crate) struct TypedCalls(Mutex<BTreeMap<(Addressee, &'static str), Weak<ServedCall>>>);
+
+impl TypedCalls {
+    /// Finds the call `spec`, or makes the router serve it.
+    fn served_call(
+        &self,
+        addressee: Addressee,
+        spec: CallSpec,
+        nested: &Arc<NestedCalls>,
+        requester: &Requester,
+    ) -> Result<Arc<ServedCall>, String> {
+        spec.check_name()?;
+        let mut all = lock(&self.0);
+        if let Some(served) = all.get(&(addressee, spec.name)).and_then(Weak::upgrade) {
+            // The router checks the roles and the size before it knows the set.
+            return match served.spec == spec {
+                true => Ok(served),
+                false => Err(spec.name_is_taken(spec.name)),
+            };
+        }
+        let served = Arc::new(ServedCall {
+            spec,
+            nested: Arc::downgrade(nested),
+            requester: requester.clone(),
+            sets: Mutex::default(),
+        });
+        let in_router = Arc::clone(&served);
+        let handler = move |caller, body: Bytes| {
+            let begun = in_router.begin(caller, &body);
+            begun.unwrap_or_else(|refusal| ready(Err(refusal)).boxed())
+        };
+        let registered = nested.router.register_bytes(spec.method(addressee), handler);
+        registered.map_err(|holder| spec.name_is_taken(holder))?;
+        all.insert((addressee, spec.name), Arc::downgrade(&served));
+        Ok(served)
+    }
+}
+
+/// One name of a call, with its handler in each set that serves it.
+struct ServedCall {
+    spec: CallSpec,
+    nested: Weak<NestedCalls>,
+    requester: Requester,
+    sets: Mutex<BTreeMap<String, Handler<Priority>>>,
+}
+
+impl ServedCall {
+    fn add(&self, set: &str, handler: Handler<Priority>) -> Result<(), String> {
+        let mut sets = lock(&self.sets);
+        if sets.contains_key(set) {
+            return Err(self.spec.name_is_taken(self.spec.name));
+        }
+        sets.insert(set.to_owned(), handler);
+        Ok(())
+    }
+
+    /// Passes the request in `body` to the handler of its set.
+    fn begin(&self, caller: Caller, body: &Bytes) -> Result<BoxFuture<'static, Guarded>, Rejection> {
+        let envelope = Envelope::open(body)?;
+        let handler = lock(&self.sets).get(envelope.set).cloned().ok_or_else(|| {
+            let cause = format!(
+                "the shards {:?} have no handler of {} here",
+                envelope.set, self.spec.name
+            );
+            Rejection::new(codes::UNKNOWN_METHOD, cause)
+        })?;
+        // Only nodes run the handlers of shards.
+        let from = envelope.from.filter(|_| caller.role == Some(Role::Node));
+        let priority = from.and_then(|from| Some(self.nested.upgrade()?.priority(from)));
+        let cx = Context::new(self.requester.clone(), caller, envelope.key.to_owned());
+        let request = body.slice_ref(envelope.request);
+        Ok(handler(priority.unwrap_or(Priority::Ordinary), request, cx))
+    }
+}
+
+impl fmt::Debug for ServedCall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ServedCall").field(&self.spec.name).finish()
+    }
+}
