@@ -20,7 +20,7 @@ use crate::stream::{Polled, Source};
 /// As a `Stream`, it yields the results of [`Self::next`], and ends after an error other than [`KvWatchError::Lost`].
 #[derive(Debug)]
 pub struct KvWatch {
-    updates: Polled<Box<dyn Updates>>,
+    updates: Polled<Boxed>,
     /// [`Self::next_revision`] when the stream began to wait.
     polled_at: Option<u64>,
 }
@@ -44,11 +44,15 @@ impl Updates for KvClientWatch<ClusterState> {
     }
 }
 
-impl Source for Box<dyn Updates> {
+/// Hides the lifetime of the trait object, with which the compiler cannot prove that futures are `Send`.
+#[derive(Debug)]
+struct Boxed(Box<dyn Updates>);
+
+impl Source for Boxed {
     type Item = Result<KvUpdate, KvWatchError>;
 
     fn next_item(&mut self) -> BoxFuture<'_, Self::Item> {
-        Updates::next(self.as_mut())
+        self.0.next()
     }
 
     fn is_last(item: &Self::Item) -> bool {
@@ -59,7 +63,7 @@ impl Source for Box<dyn Updates> {
 impl KvWatch {
     pub(super) fn new(updates: Box<dyn Updates>) -> Self {
         Self {
-            updates: Polled::new(updates),
+            updates: Polled::new(Boxed(updates)),
             polled_at: None,
         }
     }
@@ -80,7 +84,7 @@ impl KvWatch {
     #[must_use]
     pub fn next_revision(&self) -> Option<u64> {
         let idle = self.updates.idle();
-        idle.map_or(self.polled_at, |updates| updates.next_revision())
+        idle.map_or(self.polled_at, |updates| updates.0.next_revision())
     }
 }
 
