@@ -27,17 +27,10 @@ pub async fn observe(router: Router, context: Arc<Context>) {
     let mut histories = BTreeMap::<&str, History>::new();
     loop {
         context.pause(SAMPLE_INTERVAL).await;
-        let mut causes = BTreeMap::new();
-        for report in merged(router.handler_reports()) {
-            let history = histories.entry(report.name).or_default();
-            causes.extend(
-                history
-                    .cause(&report, Instant::now())
-                    .map(|cause| (report.name, cause)),
-            );
-        }
-        for (name, history) in &mut histories {
-            let cause = causes.remove(name);
+        for report in router.handler_reports() {
+            let name = report.name;
+            let history = histories.entry(name).or_default();
+            let cause = history.cause(&report, Instant::now());
             // The first cause stays, because each new message is logged.
             if history.is_reported != cause.is_some() {
                 history.is_reported = cause.is_some();
@@ -47,21 +40,6 @@ pub async fn observe(router: Router, context: Arc<Context>) {
             }
         }
     }
-}
-
-/// One report for each name. Methods with different ids may share a name.
-fn merged(reports: Vec<HandlerReport>) -> impl Iterator<Item = HandlerReport> {
-    let mut by_name = BTreeMap::<&str, HandlerReport>::new();
-    for report in reports {
-        match by_name.get_mut(report.name) {
-            Some(known) => {
-                known.panics += report.panics;
-                known.failing = known.failing.take().or(report.failing);
-            }
-            None => drop(by_name.insert(report.name, report)),
-        }
-    }
-    by_name.into_values()
 }
 
 /// Past of one handler.
