@@ -7,18 +7,24 @@ mod tests;
 
 use std::{
     collections::BTreeMap,
+    panic::{AssertUnwindSafe, resume_unwind},
     pin::Pin,
     sync::{
         Arc, Mutex, OnceLock,
         atomic::{AtomicUsize, Ordering},
     },
     task::{Context, Poll},
+    thread,
+    time::Duration,
 };
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_types::{codes, internal::lock};
-use tokio::{runtime::Handle, time::timeout};
+use tokio::{
+    runtime::Handle,
+    time::{Instant, timeout},
+};
 
 use self::{
     abandoned::{Abandoned, Shares},
@@ -29,8 +35,11 @@ use crate::{
     Caller, Lifecycle, MAX_CALL_TIME, Rejection, TaskGroup, Work,
     call::{chain::CallChain, limits::Load},
     identity::Role,
-    task::lifecycle::Intake,
+    task::{lifecycle::Intake, supervisor::panic_text},
 };
+
+/// A handler that runs to its end counts as failing if its caller gives up after at least this time.
+const HUNG_AFTER: Duration = Duration::from_secs(5);
 
 /// State that the calls of all methods of a program share.
 #[derive(Default)]
@@ -129,7 +138,8 @@ impl AdmittedCall {
             return until_cut(self.running, self.work, handler).await;
         };
         RunsToEnd {
-            calls: Arc::clone(&self.running.method.calls),
+            method: Arc::clone(&self.running.method),
+            began: self.work.is_some().then(Instant::now),
             chain: self.chain,
             shares,
             handler: Some(until_cut(self.running, self.work, handler).boxed()),
@@ -143,6 +153,7 @@ async fn until_cut(
     work: Option<Work>,
     handler: BoxFuture<'static, Guarded<Bytes>>,
 ) -> Result<Bytes, Rejection> {
+    let handler = AssertUnwindSafe(handler).catch_unwind();
     let Some(work) = work else {
         return running.end(handler.await);
     };
@@ -171,10 +182,14 @@ impl Running {
         }
     }
 
-    /// Counts the `result` of the handler, and returns the answer for its caller.
-    fn end(mut self, result: Guarded<Bytes>) -> Result<Bytes, Rejection> {
+    /// Counts the `result` of the handler, and returns the answer for its caller. Passes a panic on.
+    fn end(mut self, result: thread::Result<Guarded<Bytes>>) -> Result<Bytes, Rejection> {
         self.has_ended = true;
         let outcomes = &self.method.outcomes;
+        let result = result.unwrap_or_else(|panic| {
+            outcomes.panicked(panic_text(&*panic));
+            resume_unwind(panic)
+        });
         match &result {
             Ok(Ok(_)) => outcomes.answered(),
             Ok(Err(error)) => outcomes.failed(&error.message),
@@ -195,17 +210,17 @@ impl Drop for Running {
         let calls = &self.method.calls;
         calls.running.fetch_sub(1, Ordering::Relaxed);
         calls.running_bytes.fetch_sub(self.len, Ordering::Relaxed);
-        match (self.has_ended, std::thread::panicking()) {
-            (true, _) => {}
-            (false, true) => self.method.outcomes.panicked(),
-            (false, false) => self.method.outcomes.given_up(),
+        if !self.has_ended {
+            self.method.outcomes.given_up();
         }
     }
 }
 
 /// Handler that is polled by its call, and after that call by a task of its own.
 struct RunsToEnd {
-    calls: Arc<ProgramCalls>,
+    method: Arc<ProgramMethod>,
+    /// `None` for a long poll.
+    began: Option<Instant>,
     chain: CallChain,
     shares: Shares,
     /// `None` once the handler has returned or panicked.
@@ -232,11 +247,15 @@ impl Drop for RunsToEnd {
         let Some(handler) = self.handler.take() else {
             return;
         };
+        if self.began.is_some_and(|began| began.elapsed() >= HUNG_AFTER) {
+            self.method.outcomes.hangs();
+        }
+        let calls = &self.method.calls;
         let of_runtime = || Handle::try_current().ok().map(TaskGroup::new);
-        let Some(tasks) = self.calls.tasks.get().cloned().or_else(of_runtime) else {
+        let Some(tasks) = calls.tasks.get().cloned().or_else(of_runtime) else {
             return;
         };
-        let counted = WithoutCaller::count(&self.calls, self.shares);
+        let counted = WithoutCaller::count(calls, self.shares);
         let handler = self.chain.scope(handler);
         tasks.spawn(async move {
             let _counted = counted;

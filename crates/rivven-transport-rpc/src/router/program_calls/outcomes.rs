@@ -29,7 +29,8 @@ pub struct HandlerReport {
     pub failing: Option<FailingHandler>,
 }
 
-/// Failures of a handler with no answer between them.
+/// Failures of a handler with no answer between them. They include each call whose handler runs on after its caller has
+/// waited for 5 s or more.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FailingHandler {
@@ -87,9 +88,19 @@ impl Outcomes {
         self.add_failure(error, 0);
     }
 
-    pub(super) fn panicked(&self) {
+    pub(super) fn panicked(&self, text: &str) {
         self.metrics.unanswered("panicked");
-        self.add_failure("the handler has panicked", 1);
+        self.add_failure(&format!("the handler has panicked: {text}"), 1);
+    }
+
+    /// Notes a handler that has outlasted a patient caller. Its call is counted when it ends.
+    pub(super) fn hangs(&self) {
+        let mut failures = lock(&self.failures);
+        self.extend_row(
+            &mut failures,
+            "the handler has not ended while its caller waited",
+            0,
+        );
     }
 
     /// Counts a handler that was dropped before its end.
@@ -109,10 +120,14 @@ impl Outcomes {
     }
 
     fn add_failure(&self, error: &str, panics: u64) {
-        let now = Instant::now();
         let mut failures = lock(&self.failures);
         failures.all += 1;
         failures.panics += panics;
+        self.extend_row(&mut failures, error, panics);
+    }
+
+    fn extend_row(&self, failures: &mut Failures, error: &str, panics: u64) {
+        let now = Instant::now();
         let failing = failures.failing.get_or_insert_with(|| FailingHandler {
             in_a_row: 0,
             panics: 0,

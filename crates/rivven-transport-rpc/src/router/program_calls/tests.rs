@@ -136,6 +136,28 @@ async fn failures_and_panics_are_counted_and_an_answer_ends_their_row() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_handler_that_outlasts_a_patient_caller_is_failing_until_it_answers() {
+    let router = Router::new();
+    let ([caller, _other], _) = nodes(&router);
+    router.register::<Whole, _, _>(async |_, ()| {
+        sleep(STEP * 20).await;
+        Ok(())
+    });
+    let in_a_row = || {
+        let mut all = router.handler_reports().into_iter();
+        let report = all.find(|report| report.name == "whole").unwrap();
+        report.failing.map(|failing| failing.in_a_row)
+    };
+    for (seconds, expected) in [(1, None), (10, Some(1))] {
+        let ctx = CallCtx::timeout(STEP * seconds);
+        caller.call::<Whole>(1, &(), ctx).await.unwrap_err();
+        assert_eq!(in_a_row(), expected);
+    }
+    sleep(STEP * 20).await;
+    assert_eq!(in_a_row(), None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_starting_node_sends_callers_elsewhere() {
     let router = Router::new();
     let ([caller, _other], _) = nodes(&router);
