@@ -3,12 +3,28 @@
 //! | Module | Job |
 //! |---|---|
 //! | `declaration` | the trait [`Call`], and the method of the transport that carries a call |
+//! | `target` | the caller's side: finds the node, and repeats |
+//! | `handler` | the node's side, and the errors of handlers |
 //! | `context` | what a handler knows of its call |
+//! | `bodies`, `cbor` | the encoding of requests and answers |
+//! | `envelope` | the set and the key of a call to an owner |
 
+mod bodies;
+mod cbor;
 mod context;
 mod declaration;
+mod envelope;
+mod handler;
+mod target;
+
+#[doc(hidden)]
+pub use serde::de::DeserializeOwned;
 
 pub use self::{
+    bodies::{decode_answer, decode_request, encode_answer, encode_request},
     context::Context,
     declaration::{Addressee, Call, CallSpec},
+    envelope::Envelope,
+    handler::{Guarded, Handler, erase, rejection_of, serve},
+    target::Target,
 };

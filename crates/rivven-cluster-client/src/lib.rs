@@ -8,6 +8,7 @@
 pub mod calls;
 pub mod client;
 mod error;
+mod handles;
 pub mod kv;
 mod leader;
 pub mod owner;
@@ -16,7 +17,7 @@ mod retry;
 mod stream;
 pub mod typed;
 
-pub use calls::{Call, Context};
+pub use calls::{Call, Context, Target};
 pub use client::{Client, ClientConfig, ClientError, LeaderWatch, TopicLeaders};
 pub use error::{
     ReadError, WriteError,

@@ -5,14 +5,21 @@
 
 use bytes::Bytes;
 use rivven_partition::TopicId;
-use rivven_transport::{CallChain, CallCtx, CallError, Method, Rejection, call_key, methods};
+use rivven_transport::{CallCtx, CallError, Method, Rejection, call_key, decode, methods};
 use rivven_transport_rpc::internal::failures;
-use rivven_types::{Explanation, codes, internal::encoding};
+use rivven_types::{
+    Explanation, codes,
+    internal::{appended, encoding},
+};
+use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use crate::{
     Client, LeaderError, Requester, Retry,
-    requester::call_leader::{REPLACED_GRACE, Unanswered},
+    requester::{
+        call_leader::{REPLACED_GRACE, Unanswered},
+        outgoing::MethodCall,
+    },
 };
 
 /// Set and number of a shard.
@@ -28,9 +35,24 @@ tokio::task_local! {
 const MAX_NESTED_BYTES: usize = (8 << 20) - 1_024;
 
 methods! {
-    /// Call that the handler of a shard makes to an owner: that shard, and the id, the name and the request of the method.
-    pub NestedCall = 0x020e, "cluster.nested-call", Client, MAX_NESTED_BYTES => MAX_NESTED_BYTES,
-        (ShardId, u16, String, Bytes) => Bytes;
+    /// Call that the handler of a shard makes to an owner.
+    pub NestedCall = 0x020e, "cluster.nested-call", Client, MAX_NESTED_BYTES => MAX_NESTED_BYTES, NestedRequest => Bytes;
+}
+
+/// Request of a [`NestedCall`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NestedRequest {
+    /// Shard whose handler makes the call.
+    pub from: ShardId,
+    /// Id of the called method.
+    pub id: u16,
+    /// Name of the called method.
+    pub name: String,
+    /// Encoded request of that method.
+    pub request: Bytes,
+    /// Checksum of the types in `request`. Release 0.1.5 sends none.
+    #[serde(deserialize_with = "appended")]
+    pub shape: Option<u32>,
 }
 
 /// Runs `handler` of `shard`, so that its calls of owners name that shard.
@@ -62,24 +84,30 @@ impl Requester {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
-        let chain = CallChain::current().with_key(call_key(M::NAME, M::key(request).as_ref()));
-        let attempt = || self.call_owner_at_most_once::<M>(set, request, ctx);
+        let key = M::key(request).as_ref().to_vec();
+        let chain = self.chain().with_key(call_key(M::NAME, &key));
+        let send = |shard| self.call_shard::<M>(set, shard, request, ctx);
+        let attempt = || self.call_owner_at_most_once(set, &key, ctx, send);
         chain.scope(self.repeat_if_idempotent::<M, _>(ctx, attempt)).await
     }
 
-    async fn call_owner_at_most_once<M: OwnerMethod>(
+    /// Shard whose handler makes a call now, if this is its node.
+    pub(crate) fn calling_shard(&self) -> Option<ShardId> {
+        self.node_id().and(HANDLER.try_with(|from| *from).ok())
+    }
+
+    /// Waits for the shards `set`, and calls the owner of `key` with `send`, which gets the number of its shard.
+    pub(crate) async fn call_owner_at_most_once<T, F: Future<Output = Result<T, Unanswered>>>(
         &self,
         set: &str,
-        request: &M::Request,
+        key: &[u8],
         ctx: CallCtx,
-    ) -> Result<M::Response, CallError> {
+        send: impl Fn(u32) -> F,
+    ) -> Result<T, CallError> {
         let mut retry = Retry::until(ctx.deadline);
         loop {
             let answer = match self.shard_count(set, ctx).await {
-                Ok(count) => {
-                    let shard = rivven_hashring::key_partition(M::key(request).as_ref(), count);
-                    self.call_shard::<M>(set, shard, request, ctx).await
-                }
+                Ok(count) => send(rivven_hashring::key_partition(key, count)).await,
                 Err(error) => Err(Unanswered::NoLeader(error)),
             };
             let error = match answer {
@@ -105,23 +133,31 @@ impl Requester {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, Unanswered> {
-        let from = HANDLER
-            .try_with(|from| *from)
-            .ok()
-            .filter(|_| self.node_id().is_some());
+        let from = self.calling_shard();
         let body = from.and_then(|_| encoding::to_vec(request).ok());
         let Some((from, body)) = from.zip(body.filter(|body| body.len() <= M::MAX_REQUEST)) else {
+            let call = MethodCall::<M>::new(request);
             return self
-                .call_leader_at_most_once::<M>(set, shard, request, ctx, REPLACED_GRACE)
+                .call_leader_at_most_once(set, shard, &call, ctx, REPLACED_GRACE)
                 .await;
         };
-        let nested = (from, M::ID, M::NAME.to_owned(), body.into());
-        let call = self.call_leader_at_most_once::<NestedCall>(set, shard, &nested, ctx, REPLACED_GRACE);
+        let nested = NestedRequest {
+            from,
+            id: M::ID,
+            name: M::NAME.to_owned(),
+            request: body.into(),
+            shape: Some(decode::shape_of(request)),
+        };
+        let nested = MethodCall::<NestedCall> {
+            request: &nested,
+            has_fallback: M::HAS_FALLBACK,
+        };
+        let call = self.call_leader_at_most_once(set, shard, &nested, ctx, REPLACED_GRACE);
         let answer = Box::pin(call).await.map_err(|error| match error {
             Unanswered::Call(error) => Unanswered::Call(failures::for_program(error)),
             no_leader @ Unanswered::NoLeader(_) => no_leader,
         })?;
-        rivven_transport::decode::prefix(&answer).map_err(|error| {
+        decode::answer(&answer).map_err(|error| {
             let malformed = Rejection::new(codes::MALFORMED_RESPONSE, format!("{}: {error}", M::NAME));
             Unanswered::Call(CallError::Rejected(malformed))
         })

@@ -1,15 +1,18 @@
 //! [`Requester`]: sends the calls of a protocol, through the same API on a node and in a client.
 
+mod any_node;
 pub(crate) mod call_leader;
 mod lost_nodes;
 mod node;
+pub(crate) mod outgoing;
+mod shared;
 
 use std::{sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use rivven_partition::TopicId;
 use rivven_raft_client::Consistency;
-use rivven_transport::{CallCtx, CallError, Lifecycle, Method, TaskGroup, Transport};
+use rivven_transport::{CallChain, CallCtx, CallError, Lifecycle, Method, TaskGroup, Transport};
 use rivven_types::{Explanation, NodeId, codes};
 use tokio::time::{Instant, sleep};
 
@@ -22,7 +25,10 @@ use crate::{
     },
 };
 
-pub use self::node::{NodeRequester, leader_in};
+pub use self::{
+    node::{NodeRequester, leader_in},
+    shared::SharedValues,
+};
 
 /// Time for which a client retries the lookup of an unknown topic. The retries are needed because the answering node
 /// may not have applied the topic's creation yet.
@@ -36,7 +42,11 @@ const NEW_TOPIC_PAUSE: Duration = Duration::from_millis(250);
 ///
 /// A requester keeps the connections of a client open, but does not keep a node running.
 #[derive(Clone, Debug)]
-pub struct Requester(Arc<Side>);
+pub struct Requester {
+    side: Arc<Side>,
+    /// Chain of the handler that has made this requester. It stays with the requester in other tasks.
+    chain: Option<CallChain>,
+}
 
 #[derive(Debug)]
 enum Side {
@@ -46,22 +56,44 @@ enum Side {
 
 impl From<&Client> for Requester {
     fn from(client: &Client) -> Self {
-        Self(Arc::new(Side::Client(client.clone())))
+        Self::new(Side::Client(client.clone()))
+    }
+}
+
+impl From<&Self> for Requester {
+    fn from(requester: &Self) -> Self {
+        requester.clone()
     }
 }
 
 impl NodeRequester {
     /// Converts these parts of a node into a requester that makes its calls as that node.
     pub fn into_requester(self) -> Requester {
-        Requester(Arc::new(Side::Node(self)))
+        Requester::new(Side::Node(self))
     }
 }
 
 impl Requester {
+    fn new(side: Side) -> Self {
+        let side = Arc::new(side);
+        Self { side, chain: None }
+    }
+
+    /// Makes the typed calls of this requester part of the chain of the running handler.
+    pub(crate) fn in_current_chain(mut self) -> Self {
+        self.chain = Some(CallChain::current());
+        self
+    }
+
+    /// Chain to which a typed call of this requester belongs.
+    pub(crate) fn chain(&self) -> CallChain {
+        self.chain.unwrap_or_else(CallChain::current)
+    }
+
     /// Id of this node; `None` in a client.
     #[must_use]
     pub fn node_id(&self) -> Option<NodeId> {
-        match &*self.0 {
+        match &*self.side {
             Side::Node(node) => Some(node.id),
             Side::Client(_) => None,
         }
@@ -70,7 +102,7 @@ impl Requester {
     /// Handle to the key-value map.
     #[must_use]
     pub fn kv(&self) -> Kv {
-        match &*self.0 {
+        match &*self.side {
             Side::Node(node) => node.kv.clone(),
             Side::Client(client) => client.kv(),
         }
@@ -82,7 +114,7 @@ impl Requester {
     /// Panics if the requester belongs to a client and is used outside a tokio runtime.
     #[must_use]
     pub fn tasks(&self) -> TaskGroup {
-        match &*self.0 {
+        match &*self.side {
             Side::Node(node) => node.tasks.child(),
             Side::Client(_) => TaskGroup::current(),
         }
@@ -91,7 +123,7 @@ impl Requester {
     /// Phases of the node, in which the protocol can take part. A client always takes new work.
     #[must_use]
     pub fn lifecycle(&self) -> Lifecycle {
-        match &*self.0 {
+        match &*self.side {
             Side::Node(node) => node.lifecycle.clone(),
             Side::Client(_) => Lifecycle::default(),
         }
@@ -103,7 +135,7 @@ impl Requester {
     /// From then on, each pause of the client on its way to another node lasts at most a tenth of the shortest such `ttl`.
     /// Without a lease, a client of a leader with thousands of clients may pause for many seconds.
     pub fn note_lease(&self, ttl: Duration) {
-        match &*self.0 {
+        match &*self.side {
             Side::Node(_) => {}
             Side::Client(client) => client.transport().pause_limit().note_lease(ttl),
         }
@@ -121,7 +153,7 @@ impl Requester {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
-        match &*self.0 {
+        match &*self.side {
             Side::Node(node) => node.call::<M>(to, request, ctx).await,
             Side::Client(client) => client.call::<M>(to, request, ctx).await,
         }
@@ -137,7 +169,7 @@ impl Requester {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
-        match &*self.0 {
+        match &*self.side {
             Side::Node(node) => node.call::<M>(node.id, request, ctx).await,
             Side::Client(client) => client.call_any::<M>(request, ctx).await,
         }
@@ -218,7 +250,7 @@ impl Requester {
             ) {
                 return found;
             }
-            match &*self.0 {
+            match &*self.side {
                 Side::Node(node) => {
                     // The topic may just have been created through another node. A linearizable read makes this node
                     // catch up with the Raft log, so the second lookup sees every topic that was created earlier.
@@ -236,7 +268,7 @@ impl Requester {
     /// # Errors
     /// The topic or partition does not exist or has no leader, or no node answered.
     pub async fn leader_of(&self, topic: &str, partition: u32) -> Result<PartitionLeader, LeaderError> {
-        match &*self.0 {
+        match &*self.side {
             Side::Node(node) => node.leader(topic, partition),
             Side::Client(client) => client.leader_of(topic, partition).await,
         }
@@ -248,7 +280,7 @@ impl Requester {
     /// # Errors
     /// Fails only in a client: if the topic is unknown, or if no node has answered.
     pub async fn partition_count(&self, topic: &str, id: TopicId) -> Result<u32, LeaderError> {
-        let count = match &*self.0 {
+        let count = match &*self.side {
             Side::Node(node) => node
                 .published
                 .read(|state| Some(state.map().topic_of(id)?.partition_count())),
@@ -286,7 +318,7 @@ impl Requester {
         let Some(answer) = answer.filter(|answer| answer.serves || self.node_id().is_some()) else {
             return Ok(None);
         };
-        let directory = match &*self.0 {
+        let directory = match &*self.side {
             Side::Node(node) => Some(node.running_transport()?.local().instance),
             Side::Client(client) => {
                 // The client notes the founding and the directory of a node before any other call of it.
@@ -303,7 +335,7 @@ impl Requester {
 
     /// Number of shards in `set`, as far as this process knows.
     pub(crate) async fn shard_count(&self, set: &str, ctx: CallCtx) -> Result<u32, LeaderError> {
-        let count = match &*self.0 {
+        let count = match &*self.side {
             Side::Node(node) => node
                 .published
                 .read(|state| Some(state.map().topic(set)?.partition_count())),
@@ -324,7 +356,7 @@ impl Requester {
             Ok(_) | Err(LeaderError::Leaderless { .. }) => {}
             Err(error) => return Err(error),
         }
-        match &*self.0 {
+        match &*self.side {
             Side::Node(node) => node.topic_id(topic).ok_or_else(|| LeaderError::UnknownTopic {
                 topic: topic.to_owned(),
             }),
@@ -333,14 +365,14 @@ impl Requester {
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        match &*self.0 {
+        match &*self.side {
             Side::Node(node) => node.is_running(),
             Side::Client(client) => client.is_running(),
         }
     }
 
     fn transport(&self) -> Option<Transport> {
-        match &*self.0 {
+        match &*self.side {
             Side::Node(node) => (node.transport)(),
             Side::Client(client) => Some(client.transport().clone()),
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rivven_transport::{CallError, Method, Outcome};
 use rivven_transport_rpc::internal::FailedAttempts;
-use rivven_types::{Code, Delivery, codes, internal::encoding};
+use rivven_types::{Code, Delivery, codes};
 use tokio::time::Instant;
 
 /// Pause before the first retry of a call. The pause doubles with each further attempt.
@@ -37,6 +37,9 @@ pub struct Retry {
     pub(crate) stops_at_lost_nodes: bool,
     /// Whether an attempt that certainly had no effect is repeated.
     repeats_not_done: bool,
+    /// Time for which `unknown-method` is repeated, from its first occurrence.
+    handler_wait: Duration,
+    lacks_handler_since: Option<Instant>,
     attempts: FailedAttempts,
     last_error: Option<CallError>,
 }
@@ -52,6 +55,8 @@ impl Retry {
             is_idempotent: false,
             stops_at_lost_nodes: true,
             repeats_not_done: true,
+            handler_wait: Duration::ZERO,
+            lacks_handler_since: None,
             attempts: FailedAttempts::new(),
             last_error: None,
         }
@@ -67,6 +72,12 @@ impl Retry {
     /// Retries only after unknown outcomes. For attempts that repeat everything else themselves.
     pub(crate) const fn only_after_unknown(mut self) -> Self {
         self.repeats_not_done = false;
+        self
+    }
+
+    /// Also retries for `wait` after `unknown-method`.
+    pub(crate) const fn waiting_for_handler(mut self, wait: Duration) -> Self {
+        self.handler_wait = wait;
         self
     }
 
@@ -106,6 +117,12 @@ impl Retry {
             // The handler has answered, and would answer the same again.
             Outcome::Unknown if is_answer(error) => is_named,
             Outcome::Unknown => self.is_idempotent,
+            Outcome::NotDone if error.code() == codes::UNKNOWN_METHOD && !is_named => {
+                self.lacks_handler_since
+                    .get_or_insert_with(Instant::now)
+                    .elapsed()
+                    < self.handler_wait
+            }
             Outcome::NotDone => self.repeats_not_done && (is_temporary(error) || is_named),
         };
         may_repeat.then(|| self.next_pause())?
@@ -149,7 +166,7 @@ fn is_answer(error: &CallError) -> bool {
 }
 
 /// Whether a call had no effect, and may succeed later or at another node.
-fn is_temporary(error: &CallError) -> bool {
+pub(crate) fn is_temporary(error: &CallError) -> bool {
     match error {
         CallError::Rejected(rejection) => codes::find(&rejection.code).is_some_and(is_temporary_refusal),
         CallError::NotSent { .. }
@@ -168,20 +185,6 @@ fn is_temporary_refusal(code: Code) -> bool {
         // The caller decides: it may have another method to fall back on, and it paces its appends itself.
         codes::UNKNOWN_METHOD | codes::APPEND_QUOTA => false,
         _ => code.delivery() == Some(Delivery::Refused) && code.class().retry() == rivven_types::Retry::Later,
-    }
-}
-
-/// Whether a failed call had no effect, and may succeed if it is retried. Like [`is_temporary`], but also considers the
-/// method `M` and the request. The method decides whether `unknown-method` is temporary. A request that exceeds the
-/// method's size limit can never be sent, so that failure is permanent.
-pub(crate) fn is_temporary_for<M: Method>(error: &CallError, request: &M::Request) -> bool {
-    match error {
-        // `unknown-method` has two possible causes: the node is still starting, or its program is older and
-        // lacks the method. By default, assume that the node is starting, and retry. If the method sets `HAS_FALLBACK`,
-        // fail at once, so that the caller can use its code path for that program.
-        CallError::Rejected(rejection) if rejection.code == codes::UNKNOWN_METHOD => !M::HAS_FALLBACK,
-        CallError::NotSent { .. } => encoding::to_vec(request).is_ok_and(|body| body.len() <= M::MAX_REQUEST),
-        _ => is_temporary(error),
     }
 }
 

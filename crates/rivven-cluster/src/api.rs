@@ -3,6 +3,7 @@
 mod access;
 pub(super) mod backup;
 mod call_leader;
+mod calls;
 mod data_plane;
 mod dev;
 pub(super) mod features;

@@ -62,7 +62,7 @@ mod states;
 
 pub use cluster::{Cluster, WeakCluster};
 pub use data_plane::DataPlane;
-pub use rivven_cluster_client::{BoxError, Call, Context, Error, Result};
+pub use rivven_cluster_client::{BoxError, Call, Context, Error, Result, Target};
 pub use rivven_cluster_client::{
     Client, ClientConfig, Election, ElectionGuard, Key, KeyWatch, Kv, KvWatch, Lock, LockGuard, Mirror,
     MirrorView, PartitionLeader, ReadError, WriteError,

@@ -14,7 +14,7 @@ use rivven_cluster_access::{
     join_tokens::JoinTokens,
     revocation,
 };
-use rivven_cluster_client::{client, kv::Guards};
+use rivven_cluster_client::{Requester, client, kv::Guards};
 use rivven_cluster_config::{ClusterConfig, Renewal, validate::CheckedConfig};
 use rivven_cluster_controller as controller;
 use rivven_cluster_drain::{Drainer, ShutdownReport};
@@ -79,6 +79,8 @@ pub(crate) struct LocalNode {
     pub(crate) peers: Arc<Peers>,
     /// Locks and elections that a shutdown releases.
     pub(crate) guards: Guards,
+    /// Made at its first use, because it refers to this node.
+    pub(crate) requester: OnceLock<Requester>,
     pub(crate) token_uses: Arc<TokenUses>,
     pub(crate) keys: Arc<GossipKeys>,
     pub(crate) tokens: Arc<JoinTokens>,
@@ -203,6 +205,7 @@ impl LocalNode {
             published,
             peers,
             guards: Guards::default(),
+            requester: OnceLock::new(),
             token_uses: Arc::default(),
             keys,
             starter: Arc::new(starter),
@@ -401,7 +404,15 @@ impl LocalNode {
         self.tasks.abort();
         // Everything else ends with the last reference, which the aborted tasks hold. Nothing here may need a runtime:
         // it may have ended already, or be dropping the handle together with a task.
+        self.drop_handlers();
+    }
+
+    /// Drops the handlers and the shared values of the program, which may hold this node.
+    fn drop_handlers(&self) {
         self.router.clear();
+        if let Some(requester) = self.requester.get() {
+            requester.drop_shared();
+        }
     }
 
     pub(crate) fn drainer(&self) -> Drainer<'_> {
@@ -423,7 +434,7 @@ impl LocalNode {
         report.warnings.extend(self.context.services.close().await);
         self.context.swim.shutdown().await;
         self.context.transport.shutdown(TRANSPORT_GRACE).await;
-        self.router.clear();
+        self.drop_handlers();
         let failure = self.tasks.supervisor().failure();
         report.warnings.extend(failure.map(|failure| failure.to_string()));
         let have_ended = self.tasks.join(TASK_GRACE).await;

@@ -27,7 +27,7 @@ use crate::{
     call::{chain::CallChain, failures, long_polls::LongPolls},
     identity::{PresentedCertificate, Revocations},
     limits::pause::PauseLimit,
-    method::{CalledPartition, FIRST_PROGRAM_ID},
+    method::{CalledPartition, FIRST_PROGRAM_ID, decode},
     metrics::{CallMetrics, CallSide},
     router::{
         Router,
@@ -330,7 +330,7 @@ impl Transport {
             })?;
             Ok::<_, CallError>(Encoded {
                 body: body.into(),
-                shape: None,
+                shape: is_of_program.then(|| decode::shape_of(request)),
             })
         };
         let encoded = encode(request)?;
@@ -341,11 +341,13 @@ impl Transport {
             Some(prompt) => Box::pin(self.long_poll(to, spec, encoded, prompt, ctx)).await,
         };
         let response = match is_of_program {
-            true => response.map_err(failures::for_program)?,
-            false => response?,
+            true => {
+                decode::answer(&response.map_err(failures::for_program)?).map_err(|error| error.to_string())
+            }
+            false => encoding::from_bytes(&response?).map_err(|error| error.to_string()),
         };
         // The handler has run; only its response cannot be decoded.
-        encoding::from_bytes(&response).map_err(|error| CallError::MaybeExecuted {
+        response.map_err(|error| CallError::MaybeExecuted {
             node: to,
             cause: format!("{}: the response is not understood: {error}", spec.name),
         })
@@ -394,6 +396,9 @@ impl Transport {
             return Err(CallError::NotSent { cause });
         }
         spec.shape = shape;
+        if shape.is_some() {
+            spec.max_response += decode::SHAPE_BYTES;
+        }
         CallChain::join(&mut spec);
         let ctx = CallCtx {
             deadline: ctx.deadline.min(Instant::now() + MAX_CALL_TIME),

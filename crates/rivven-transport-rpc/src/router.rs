@@ -155,16 +155,22 @@ impl Router {
         let (name, max_response) = (spec.name, spec.max_response);
         let handler = Arc::new(handler);
         let program = (M::ID >= FIRST_PROGRAM_ID).then(|| self.program_calls.method(name, M::RUNS_TO_END));
-        let erased: Handler = Arc::new(move |caller, body, _shape| {
+        let erased: Handler = Arc::new(move |caller, body, shape| {
             let handler = Arc::clone(&handler);
             let program = program.clone();
             Box::pin(async move {
                 let len = body.len();
-                let request: M::Request = decode::prefix(&body)
+                let request: M::Request = decode::checked(&body, shape)
                     .map_err(|error| Rejection::new(codes::MALFORMED_REQUEST, format!("{name}: {error}")))?;
                 // Freed early: the body may share memory with a larger received buffer.
                 drop(body);
-                let encode = move |response: M::Response| encode_answer(name, "", &response, max_response);
+                let encode = move |response: M::Response| -> Result<Bytes, Rejection> {
+                    let body = encode_answer(name, "", &response, max_response)?;
+                    Ok(match M::ID >= FIRST_PROGRAM_ID && shape.is_some() {
+                        true => decode::with_shape(body, decode::shape_of(&response)),
+                        false => body,
+                    })
+                };
                 let refusal =
                     M::DECLARATION.and_then(|declaration| declaration.refusal(&request, &caller.rights));
                 if let Some(refusal) = refusal {

@@ -274,6 +274,32 @@ impl<S: StateMachine> Client<S> {
         within: Duration,
     ) -> Result<M::Response, CallError> {
         let deadline = Instant::now() + within;
+        let transport = &self.inner.transport;
+        let send = |node| transport.call::<M>(node, request, CallCtx::until(deadline));
+        self.send_to_any(M::ID, M::IS_IDEMPOTENT, deadline, send).await
+    }
+
+    /// Members other than `node`, the connected ones first.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn others(&self, node: NodeId) -> Vec<NodeId> {
+        let mut others = self.inner.search.others(node);
+        others.reverse();
+        others
+    }
+
+    /// Like [`Self::call_any`], for a request of the method `id` that `send` sends to a member.
+    ///
+    /// # Errors
+    /// As [`Self::call_any`].
+    #[doc(hidden)]
+    pub async fn send_to_any<T, F: Future<Output = Result<T, CallError>>>(
+        &self,
+        id: u16,
+        is_idempotent: bool,
+        deadline: Instant,
+        mut send: impl FnMut(NodeId) -> F,
+    ) -> Result<T, CallError> {
         let search = &self.inner.search;
         let mut stand_ins = Vec::new();
         let mut attempts = FailedAttempts::new();
@@ -296,12 +322,9 @@ impl<S: StateMachine> Client<S> {
                     found.map_err(|error| attempts.error(error.into()))?.node
                 }
             };
-            let call = self
-                .inner
-                .transport
-                .call::<M>(node, request, CallCtx::until(deadline));
+            let call = send(node);
             // Giving up cuts the handler of a program. Those of the cluster's own methods are safe to cut.
-            let given_up = match M::ID >= FIRST_PROGRAM_METHOD {
+            let given_up = match id >= FIRST_PROGRAM_METHOD {
                 true => search.bypassed_and_silent(node).boxed(),
                 false => search.bypassed(node).boxed(),
             };
@@ -323,7 +346,7 @@ impl<S: StateMachine> Client<S> {
                     cause: "it has lost contact with the leader".into(),
                 },
             };
-            if error.outcome() == Outcome::Unknown && !M::IS_IDEMPOTENT {
+            if error.outcome() == Outcome::Unknown && !is_idempotent {
                 return Err(error);
             }
             attempts.record(&error);

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use rivven_cluster_client::owner::{NestedCall, ShardId};
+use rivven_cluster_client::owner::{NestedCall, NestedRequest, ShardId};
 use rivven_cluster_metadata::published::Published;
 use rivven_cluster_runtime::StartError;
 use rivven_partition::TopicName;
@@ -100,7 +100,13 @@ impl NestedCalls {
 async fn pass_on(
     calls: Weak<NestedCalls>,
     caller: Caller,
-    (from, id, name, request): (ShardId, u16, String, Bytes),
+    NestedRequest {
+        from,
+        id,
+        name,
+        request,
+        shape,
+    }: NestedRequest,
 ) -> Result<Bytes, Rejection> {
     let unknown = || {
         Explanation::new(
@@ -111,7 +117,10 @@ async fn pass_on(
     let calls = calls.upgrade().ok_or_else(unknown)?;
     let key = (id, name.clone());
     let method = lock(&calls.service.methods).get(&key).map(|method| method.spec);
-    let method = method.ok_or_else(unknown)?;
+    let method = MethodSpec {
+        shape,
+        ..method.ok_or_else(unknown)?
+    };
     let priority = calls.priority(from);
     let inner = calls.inner_routers.iter().find(|(served, _)| *served == priority);
     let router = inner.map_or(&calls.router, |(_, router)| router);

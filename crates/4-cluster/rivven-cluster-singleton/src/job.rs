@@ -100,6 +100,8 @@ impl SingletonRun {
     }
 }
 
+rivven_cluster_client::handles!(SingletonRun);
+
 impl From<&SingletonRun> for Requester {
     fn from(run: &SingletonRun) -> Self {
         run.requester.clone()

@@ -22,9 +22,9 @@ impl Context {
     /// Context of a call that the node of `requester` has received, for the key `id`.
     #[doc(hidden)]
     #[must_use]
-    pub const fn new(requester: Requester, caller: Caller, id: String) -> Self {
+    pub fn new(requester: Requester, caller: Caller, id: String) -> Self {
         Self {
-            requester,
+            requester: requester.in_current_chain(),
             caller,
             id,
         }

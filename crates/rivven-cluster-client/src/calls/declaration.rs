@@ -113,6 +113,20 @@ impl CallSpec {
         ))
     }
 
+    /// Cause and remedy, if the router has a handler named `holder` under the id and the hash of this call.
+    #[must_use]
+    pub fn name_is_taken(&self, holder: &str) -> String {
+        match holder == self.name {
+            true => format!(
+                "the call {holder:?} has a handler already; give each call its own `NAME`, and add it once"
+            ),
+            false => format!(
+                "the names of the calls {:?} and {holder:?} have the same hash; change one",
+                self.name
+            ),
+        }
+    }
+
     /// Method of the transport that carries this call to `addressee`.
     #[must_use]
     pub const fn method(&self, addressee: Addressee) -> MethodSpec {

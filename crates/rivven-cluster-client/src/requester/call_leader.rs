@@ -9,8 +9,11 @@ use rivven_transport_rpc::CalledPartition;
 use rivven_types::Explain as _;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{NodeRequester, Requester, Side, leader_in};
-use crate::{Client, LeaderError, LeaderWatch, PartitionLeader, Retry, retry::is_temporary_for};
+use super::{
+    NodeRequester, Requester, Side, leader_in,
+    outgoing::{MethodCall, Outgoing},
+};
+use crate::{Client, LeaderError, LeaderWatch, PartitionLeader, Retry};
 
 /// Time for which the answer of a replaced leader is still awaited.
 pub(crate) const REPLACED_GRACE: Duration = Duration::from_secs(1);
@@ -88,30 +91,31 @@ impl Requester {
         ctx: CallCtx,
         grace: Duration,
     ) -> Result<M::Response, CallError> {
+        let call = MethodCall::<M>::new(request);
         let attempt = || {
-            self.call_leader_at_most_once::<M>(topic, partition, request, ctx, grace)
+            self.call_leader_at_most_once(topic, partition, &call, ctx, grace)
                 .map_err(CallError::from)
         };
         self.repeat_if_idempotent::<M, _>(ctx, attempt).await
     }
 
     /// Calls the leader, and repeats only attempts that certainly had no effect.
-    pub(crate) async fn call_leader_at_most_once<M: Method>(
+    pub(crate) async fn call_leader_at_most_once<O: Outgoing>(
         &self,
         topic: &str,
         partition: u32,
-        request: &M::Request,
+        call: &O,
         ctx: CallCtx,
         grace: Duration,
-    ) -> Result<M::Response, Unanswered> {
+    ) -> Result<O::Answer, Unanswered> {
         let mut route = Route::open(self, topic, partition, ctx.deadline).await?;
         let mut retry = Retry::until(ctx.deadline);
         loop {
             let leader = route.leader();
             let error = match leader.clone() {
-                Ok(leader) => match route.call::<M>(leader, request, ctx, grace).boxed().await {
+                Ok(leader) => match route.call(leader, call, ctx, grace).boxed().await {
                     Ok(response) => return Ok(response),
-                    Err(error) if is_temporary_for::<M>(&error, request) => Unanswered::Call(error),
+                    Err(error) if call.is_temporary(&error) => Unanswered::Call(error),
                     Err(error) => {
                         if error.outcome() == Outcome::Unknown {
                             route.recheck();
@@ -191,7 +195,7 @@ impl<'a> Route<'a> {
         partition: u32,
         deadline: Instant,
     ) -> Result<Self, LeaderError> {
-        let source = match &*requester.0 {
+        let source = match &*requester.side {
             Side::Node(node) => Source::Node(node),
             Side::Client(client) => Source::Client {
                 client,
@@ -261,13 +265,13 @@ impl<'a> Route<'a> {
     }
 
     /// Calls `leader` once. Waits for the answer as long as it leads, and then for `grace`.
-    async fn call<M: Method>(
+    async fn call<O: Outgoing>(
         &self,
         leader: PartitionLeader,
-        request: &M::Request,
+        call: &O,
         ctx: CallCtx,
         grace: Duration,
-    ) -> Result<M::Response, CallError> {
+    ) -> Result<O::Answer, CallError> {
         let node = leader.node;
         let known = Ok(leader);
         let cause = || format!("node {node} was replaced as the leader of the partition");
@@ -297,7 +301,7 @@ impl<'a> Route<'a> {
         };
         tokio::select! {
             biased;
-            answer = transport.call_leader_of::<M>(node, called, request, ctx) => answer,
+            answer = call.send(transport, node, called, ctx) => answer,
             () = replaced => Err(CallError::MaybeExecuted { node, cause: cause() }),
         }
     }

@@ -7,6 +7,7 @@ use rivven_partition::{PartitionMap, TopicId};
 use rivven_transport::{CallCtx, CallError, Lifecycle, Method, TaskGroup, Transport};
 use rivven_types::NodeId;
 
+use super::SharedValues;
 use crate::{Kv, LeaderError, PartitionLeader};
 
 /// Handles through which a [`Requester`](super::Requester) uses the node that runs in the same process. Holding these
@@ -22,6 +23,8 @@ pub struct NodeRequester {
     pub tasks: TaskGroup,
     /// Phases of the node.
     pub lifecycle: Lifecycle,
+    /// Values that the program shares among its handlers.
+    pub shared: SharedValues,
     /// Returns the node's transport, or `None` once the node was dropped.
     pub transport: Box<dyn Fn() -> Option<Transport> + Send + Sync>,
 }

@@ -2,24 +2,32 @@
 
 use std::sync::Arc;
 
-use rivven_cluster_client::{Requester, requester::NodeRequester};
+use rivven_cluster_client::{
+    Requester,
+    requester::{NodeRequester, SharedValues},
+};
 use rivven_transport::{CallCtx, CallError, Method};
 
 use crate::Cluster;
 
 impl From<&Cluster> for Requester {
     fn from(cluster: &Cluster) -> Self {
-        let node = Arc::downgrade(&cluster.0);
-        let parts = NodeRequester {
-            id: cluster.node_id(),
-            kv: cluster.kv(),
-            published: Arc::clone(&cluster.0.published),
-            tasks: cluster.0.tasks.clone(),
-            lifecycle: cluster.lifecycle(),
-            transport: Box::new(move || Some(node.upgrade()?.context.transport.clone())),
-        };
-        parts.into_requester()
+        cluster.0.requester.get_or_init(|| requester_of(cluster)).clone()
     }
+}
+
+fn requester_of(cluster: &Cluster) -> Requester {
+    let node = Arc::downgrade(&cluster.0);
+    let parts = NodeRequester {
+        id: cluster.node_id(),
+        kv: cluster.kv(),
+        published: Arc::clone(&cluster.0.published),
+        tasks: cluster.0.tasks.clone(),
+        lifecycle: cluster.lifecycle(),
+        shared: SharedValues::default(),
+        transport: Box::new(move || Some(node.upgrade()?.context.transport.clone())),
+    };
+    parts.into_requester()
 }
 
 impl Cluster {

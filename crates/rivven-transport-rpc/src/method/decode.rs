@@ -21,22 +21,74 @@
 
 mod deserializer;
 mod error;
+mod nesting;
+mod shape;
 #[cfg(test)]
 mod tests;
 
+use bytes::Bytes;
+use rivven_types::internal::encoding;
 use serde::Deserialize;
 
 use self::deserializer::Limited;
 
 pub use self::error::{DecodeError, MAX_DEPTH};
+#[doc(hidden)]
+pub use self::{nesting::Nesting, shape::shape_of};
 
 /// Decodes the value at the start of `bytes`, and ignores what follows it.
 ///
 /// # Errors
 /// [`DecodeError::TooDeep`] or [`DecodeError::Malformed`].
 pub fn prefix<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, DecodeError> {
+    checked(bytes, None)
+}
+
+/// Like [`prefix`], but refuses a value that its sender has written with other types. `shape` is [`shape_of`] that value,
+/// if the sender has told it.
+///
+/// # Errors
+/// As [`prefix`], and [`DecodeError::OtherTypes`].
+#[doc(hidden)]
+pub fn checked<'de, T: Deserialize<'de>>(bytes: &'de [u8], shape: Option<u32>) -> Result<T, DecodeError> {
     let mut input = Limited::new(bytes);
-    T::deserialize(&mut input).map_err(|error| input.explain(error))
+    let value = T::deserialize(&mut input).map_err(|error| input.explain(error))?;
+    match shape.is_none_or(|written| written == input.shape()) {
+        true => Ok(value),
+        false => Err(DecodeError::OtherTypes),
+    }
+}
+
+/// Bytes that follow the answer to a request with a shape: the shape of the answer.
+pub(crate) const SHAPE_BYTES: usize = size_of::<u32>();
+
+/// Appends its `shape` to an encoded answer.
+pub(crate) fn with_shape(answer: Bytes, shape: u32) -> Bytes {
+    let mut answer = Vec::from(answer);
+    answer.extend(shape.to_be_bytes());
+    answer.into()
+}
+
+/// Decodes the answer to a request that was sent with its shape. The shape of the answer follows it, unless the peer knows no
+/// shapes.
+///
+/// # Errors
+/// [`DecodeError::Malformed`] or [`DecodeError::OtherTypes`].
+#[doc(hidden)]
+pub fn answer<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, DecodeError> {
+    let mut input = Limited::new(bytes);
+    match T::deserialize(&mut input).map_err(|error| input.explain(error)) {
+        Ok(value) if input.remaining() == 0 => Ok(value),
+        Ok(value) if input.remaining() == SHAPE_BYTES && bytes.ends_with(&input.shape().to_be_bytes()) => {
+            Ok(value)
+        }
+        Ok(_) => Err(DecodeError::OtherTypes),
+        // Answers come from nodes, so their depth has no limit.
+        Err(DecodeError::TooDeep) => {
+            encoding::from_bytes(bytes).map_err(|error| DecodeError::Malformed(error.to_string()))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// Decodes a value that must fill `bytes`.

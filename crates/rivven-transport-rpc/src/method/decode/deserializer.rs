@@ -15,13 +15,13 @@ use serde::{
     de::{self, DeserializeSeed, Visitor, value::U32Deserializer},
 };
 
-use super::error::{DecodeError, MAX_DEPTH};
+use super::{
+    error::DecodeError,
+    nesting::Nesting,
+    shape::{Shape, Token},
+};
 
 type Error = DeserializerError<UnexpectedEnd, Infallible>;
-
-/// Maximum stack space that decoding may use: a quarter of a thread's default stack. The limit on nesting alone does
-/// not protect the stack, because unoptimised code needs many KiB for one level of an enum with many variants.
-const MAX_STACK_BYTES: usize = 512 << 10;
 
 /// Number of list elements that a value may have beyond one per byte of input. This allowance is for zero-sized
 /// elements such as `()`, which take no bytes.
@@ -30,28 +30,24 @@ const MAX_EMPTY_ELEMENTS: usize = 1 << 16;
 /// Input that is being decoded.
 pub(super) struct Limited<'de> {
     rest: &'de [u8],
-    depth: usize,
-    /// Address on the stack at which decoding began.
-    stack_start: usize,
+    nesting: Nesting,
+    /// Types that were read so far.
+    shape: Shape,
     /// Total number of elements that the lists and maps in the rest of the input may still have.
     ///
     /// The initial value is the length of the input plus `MAX_EMPTY_ELEMENTS`. That is enough for valid input, because
     /// every element takes at least one byte unless it is zero-sized. The limit keeps a forged length prefix from
     /// costing time or memory out of proportion to the input.
     elements_left: usize,
-    /// Whether decoding has reached the limit of nesting or of stack. This flag is needed because postcard's error type
-    /// has no variant for that failure.
-    is_too_deep: bool,
 }
 
 impl<'de> Limited<'de> {
     pub(super) fn new(bytes: &'de [u8]) -> Self {
         Self {
             rest: bytes,
-            depth: 0,
-            stack_start: stack_position(),
+            nesting: Nesting::begin(),
+            shape: Shape::EMPTY,
             elements_left: bytes.len().saturating_add(MAX_EMPTY_ELEMENTS),
-            is_too_deep: false,
         }
     }
 
@@ -59,9 +55,14 @@ impl<'de> Limited<'de> {
         self.rest.len()
     }
 
+    pub(super) const fn shape(&self) -> u32 {
+        self.shape.checksum
+    }
+
     /// Converts an `error` from decoding this input into a `DecodeError` that names the real cause.
     pub(super) fn explain(&self, error: Error) -> DecodeError {
-        match self.is_too_deep {
+        // postcard's error type has no variant for the depth.
+        match self.nesting.is_too_deep() {
             true => DecodeError::TooDeep,
             false => DecodeError::Malformed(encoding::Error::from(error).to_string()),
         }
@@ -79,7 +80,8 @@ impl<'de> Limited<'de> {
     }
 
     /// Reads the length of a list or map.
-    fn length(&mut self) -> Result<usize, Error> {
+    fn length(&mut self, token: Token) -> Result<usize, Error> {
+        self.shape.add(token);
         let length = self.plain(|input| usize::deserialize(input))?;
         let left = self.elements_left.checked_sub(length);
         self.elements_left = left.ok_or(postcard::DecodeError::Pop(UnexpectedEnd))?;
@@ -87,10 +89,12 @@ impl<'de> Limited<'de> {
     }
 
     fn variant_index(&mut self) -> Result<u32, Error> {
+        self.shape.add(Token::Variant);
         self.plain(|input| u32::deserialize(input))
     }
 
     fn is_some(&mut self) -> Result<bool, Error> {
+        self.shape.add(Token::OptionTag);
         match self.plain(|input| u8::deserialize(input))? {
             0 => Ok(false),
             1 => Ok(true),
@@ -99,18 +103,15 @@ impl<'de> Limited<'de> {
     }
 
     fn enter(&mut self) -> Result<(), Error> {
-        let stack_bytes = self.stack_start.abs_diff(stack_position());
-        if self.depth == MAX_DEPTH || stack_bytes > MAX_STACK_BYTES {
-            self.is_too_deep = true;
-            return Err(de::Error::custom("nested too deeply"));
+        match self.nesting.enter() {
+            true => Ok(()),
+            false => Err(de::Error::custom("nested too deeply")),
         }
-        self.depth += 1;
-        Ok(())
     }
 
     /// Ends the level of nesting that [`Self::enter`] began, and returns `value` unchanged.
     const fn leave<T>(&mut self, value: T) -> T {
-        self.depth -= 1;
+        self.nesting.leave();
         value
     }
 
@@ -122,15 +123,10 @@ impl<'de> Limited<'de> {
     }
 }
 
-/// Address near the top of this thread's stack.
-fn stack_position() -> usize {
-    let marker = 0_u8;
-    std::ptr::from_ref(std::hint::black_box(&marker)).addr()
-}
-
 macro_rules! plain_values {
-    ($($method:ident)*) => {$(
+    ($($method:ident $(-> $token:ident)?;)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+            $(self.shape.add(Token::$token);)?
             self.plain(|input| input.$method(visitor))
         }
     )*};
@@ -140,11 +136,28 @@ impl<'de> de::Deserializer<'de> for &mut Limited<'de> {
     type Error = Error;
 
     plain_values! {
-        deserialize_any deserialize_ignored_any deserialize_identifier deserialize_unit deserialize_bool
-        deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128
-        deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
-        deserialize_f32 deserialize_f64
-        deserialize_char deserialize_str deserialize_string deserialize_bytes deserialize_byte_buf
+        deserialize_any;
+        deserialize_ignored_any;
+        deserialize_identifier;
+        deserialize_unit;
+        deserialize_bool -> Bool;
+        deserialize_u8 -> Byte;
+        deserialize_u16 -> Unsigned;
+        deserialize_u32 -> Unsigned;
+        deserialize_u64 -> Unsigned;
+        deserialize_u128 -> Unsigned;
+        deserialize_i8 -> SignedByte;
+        deserialize_i16 -> Signed;
+        deserialize_i32 -> Signed;
+        deserialize_i64 -> Signed;
+        deserialize_i128 -> Signed;
+        deserialize_f32 -> F32;
+        deserialize_f64 -> F64;
+        deserialize_char -> Length;
+        deserialize_str -> Length;
+        deserialize_string -> Length;
+        deserialize_bytes -> Length;
+        deserialize_byte_buf -> Length;
     }
 
     fn is_human_readable(&self) -> bool {
@@ -179,7 +192,7 @@ impl<'de> de::Deserializer<'de> for &mut Limited<'de> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let length = self.length()?;
+        let length = self.length(Token::Length)?;
         self.deserialize_tuple(length, visitor)
     }
 
@@ -208,7 +221,7 @@ impl<'de> de::Deserializer<'de> for &mut Limited<'de> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let length = self.length()?;
+        let length = self.length(Token::MapLength)?;
         self.enter()?;
         let value = visitor.visit_map(self.elements(length));
         self.leave(value)

@@ -19,4 +19,7 @@ pub enum DecodeError {
     /// The bytes are cut short, or belong to another type. Contains the error message of postcard.
     #[error("{0}")]
     Malformed(String),
+    /// The sender has written the value with other types, so its bytes have another meaning here.
+    #[error("it was written with other types than it is read with; give a changed method a new name")]
+    OtherTypes,
 }

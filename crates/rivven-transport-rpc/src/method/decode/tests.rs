@@ -112,3 +112,56 @@ proptest! {
         prop_assert_eq!(prefix::<Shape>(&bytes).ok(), postcard::from_bytes::<Shape>(&bytes).ok());
     }
 }
+
+/// Whether `value` is accepted as a `T`, when its shape comes with it.
+fn is_accepted_as<T: serde::de::DeserializeOwned>(value: impl Serialize) -> bool {
+    let bytes = rivven_types::internal::encoding::to_vec(&value).unwrap();
+    checked::<T>(&bytes, Some(shape_of(&value))).is_ok()
+}
+
+#[test]
+fn a_value_that_was_written_with_other_types_is_refused() {
+    assert_eq!(checked::<u64>(&[0xe8, 7], None), Ok(1_000));
+    let shape = Some(shape_of(&500_i64));
+    assert_eq!(checked::<u64>(&[0xe8, 7], shape), Err(DecodeError::OtherTypes));
+    assert!(!is_accepted_as::<u64>(Some(500_u64)));
+    assert!(!is_accepted_as::<u64>(vec![500_u64]));
+    assert!(!is_accepted_as::<u64>(1.5_f64));
+    assert!(!is_accepted_as::<u8>(-1_i8));
+    assert!(!is_accepted_as::<u64>((1_u64, 2_u64)));
+    assert!(!is_accepted_as::<(u64, u8)>((1_u8, 2_u64)));
+    assert!(!is_accepted_as::<Vec<u32>>(vec![1_i32]));
+    assert!(!is_accepted_as::<Result<u64, ()>>(Ok::<i64, ()>(1)));
+}
+
+#[test]
+fn types_that_give_the_bytes_the_same_meaning_are_accepted() {
+    #[derive(Serialize, Deserialize)]
+    enum Step {
+        Move { by: (i8, f32), to: std::net::IpAddr },
+        Say(char, bool),
+        Stop,
+    }
+    let to = [10, 0, 0, 1].into();
+    let steps = [Step::Move { by: (1, 0.5), to }, Step::Say('a', true), Step::Stop];
+    assert!(is_accepted_as::<[Step; 3]>(steps));
+    let map = BTreeMap::from([("key", Some(1_u16))]);
+    assert!(is_accepted_as::<BTreeMap<String, Option<u64>>>(map));
+    assert!(is_accepted_as::<(Vec<u8>, u8)>((c"bytes", 1_u8)));
+    assert!(is_accepted_as::<Result<u64, String>>(Ok::<u32, ()>(1)));
+}
+
+#[test]
+fn an_answer_is_checked_if_its_shape_follows() {
+    let shaped = [&[0xe8, 7][..], &shape_of(&500_i64).to_be_bytes()].concat();
+    assert_eq!(answer::<i32>(&shaped), Ok(500));
+    assert_eq!(answer::<u64>(&shaped), Err(DecodeError::OtherTypes));
+    assert_eq!(answer::<(i64, u8)>(&shaped), Err(DecodeError::OtherTypes));
+    assert_eq!(answer::<i64>(&shaped[..2]), Ok(500));
+}
+
+/// See `docs/formats/wire.md`.
+#[test]
+fn golden_shape() {
+    assert_eq!(shape_of(&("ann", 500_i64)), 0xe974_1a3e);
+}
