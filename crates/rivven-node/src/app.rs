@@ -6,7 +6,7 @@ mod fault;
 mod launch;
 mod task;
 
-use std::{fmt, path::Path, sync::Arc};
+use std::{any::type_name, fmt, future::ready, path::Path, sync::Arc};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster::{
@@ -18,6 +18,7 @@ use rivven_cluster::{
 };
 use rivven_state::{DiskState, EffectRun, Messages, State, WithStates as _};
 use serde::de::DeserializeOwned;
+use tracing::info;
 
 pub(crate) use self::fault::{Fault, explain_store};
 use self::{
@@ -36,6 +37,8 @@ pub struct App {
     config: ClusterConfig,
     sections: Sections,
     parts: Parts,
+    /// Whether the start waits for a future of the program.
+    has_slow_values: bool,
 }
 
 impl App {
@@ -45,6 +48,7 @@ impl App {
             config: config.effective(),
             sections,
             parts: Parts::default(),
+            has_slow_values: false,
         };
         Fault::catch(|| setup(&mut app))?;
         app.sections.refuse_unread()?;
@@ -76,26 +80,22 @@ impl App {
 
     /// Offers `value` to handlers, entities, jobs and tasks, which get it by its type. See [`Cluster::share`].
     pub fn share<T: Send + Sync + 'static>(&mut self, value: T) {
-        self.share_with(std::future::ready(Ok(value)));
+        self.parts.shared.push(ready(Ok(sharing(value))).boxed());
     }
 
     /// Like [`Self::share`], for a value that takes time to create, such as a pool of connections.
     ///
-    /// The node awaits `create` when it starts, before it opens its data. An error ends the start. Commands that only
-    /// check the configuration do not await it.
+    /// The node awaits `create` when it starts, before it opens its data. There is no time limit, and an error ends
+    /// the start. Commands that only check the configuration do not await it.
     pub fn share_with<T: Send + Sync + 'static>(
         &mut self,
         create: impl Future<Output = Result<T>> + Send + 'static,
     ) {
-        let share = |value: T| -> Step {
-            Box::new(|cluster| {
-                cluster.share(value);
-                Ok(())
-            })
-        };
-        self.parts
-            .shared
-            .push(create.map(move |created| created.map(share)).boxed());
+        self.has_slow_values = true;
+        self.parts.shared.push(Box::pin(async {
+            info!(value = type_name::<T>(), "the program creates a shared value");
+            create.await.map(sharing)
+        }));
     }
 
     /// Hosts the entities of the type `E`. Name each of their calls: `app.entities::<Room>().on::<Say>()`.
@@ -210,6 +210,10 @@ impl App {
         &self.sections
     }
 
+    pub(crate) const fn has_slow_values(&self) -> bool {
+        self.has_slow_values
+    }
+
     pub(crate) const fn has_data_plane(&self) -> bool {
         self.parts.plane.is_some()
     }
@@ -221,4 +225,11 @@ impl fmt::Debug for App {
             .field("node_id", &self.config.node_id)
             .finish_non_exhaustive()
     }
+}
+
+fn sharing<T: Send + Sync + 'static>(value: T) -> Step {
+    Box::new(|cluster| {
+        cluster.share(value);
+        Ok(())
+    })
 }

@@ -2,6 +2,7 @@
 
 use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use rivven_cluster::{Cluster, ClusterConfig, Error, Result, configuration::Sections};
+use rivven_types::{Explanation, codes};
 
 use crate::app::{App, Fault, Setup};
 
@@ -22,7 +23,7 @@ pub async fn dev<const N: usize>(
 /// of `cluster` that are to change. Environment variables have no effect.
 ///
 /// # Errors
-/// As [`dev`]; also if `yaml` is not valid.
+/// As [`dev`]; also if `yaml` is not valid, or sets a node's id, directories, addresses or peers.
 pub async fn dev_with<const N: usize>(
     yaml: &str,
     setup: impl Fn(&mut App) -> Result<()> + Send + Sync,
@@ -53,11 +54,39 @@ fn prepare_dev(
     yaml: &str,
     setup: Setup<'_>,
 ) -> Result<(App, ClusterConfig), Fault> {
+    let before = config.clone();
     let sections = Sections::split(yaml, "the text for `dev_with`", &mut config)?;
+    check_places(&before, &config)?;
     config.validate()?;
     let app = App::build(&config, sections, setup)?;
     config.records.enabled.get_or_insert(!app.has_data_plane());
     Ok((app, config))
+}
+
+/// Refuses settings that would let a test open the files of another cluster, or dial its nodes.
+fn check_places(own: &ClusterConfig, given: &ClusterConfig) -> Result<(), Explanation> {
+    let places = |config: &ClusterConfig| {
+        let config = config.clone();
+        let dirs = [
+            config.data_dir,
+            config.tls_dir,
+            config.records.dir,
+            config.backup.dir,
+        ];
+        let ports = (
+            config.bind_address,
+            config.advertise_address,
+            config.gossip.bind_port,
+        );
+        let peers = [config.raft.peers, config.gossip.known_peers];
+        (config.node_id, dirs, ports, peers)
+    };
+    if places(own) == places(given) {
+        return Ok(());
+    }
+    let cause = "`dev_with` chooses the ids, directories, addresses and peers of its nodes, and the text sets one of them";
+    let remedy = "pass only the sections of the program, and settings such as `cluster.profile`";
+    Err(Explanation::new(codes::CONFIG_INVALID_VALUE, cause).with_remedy(remedy))
 }
 
 fn launch(prepared: Result<(App, ClusterConfig), Fault>) -> BoxFuture<'static, Result<Cluster, Error>> {

@@ -25,6 +25,33 @@ use crate::{
 /// Key of the node's own settings.
 const CLUSTER: &str = "cluster";
 
+/// Settings of `cluster` that a wrong indentation can move to the top of a file. Never add one: a program may have a
+/// section of that name already.
+const RESERVED: [&str; 22] = [
+    "admin",
+    "advertise_address",
+    "audit",
+    "backup",
+    "bind_address",
+    "data_dir",
+    "endpoints",
+    "gossip",
+    "log",
+    "max_client_connections",
+    "memory_limit_mib",
+    "node_id",
+    "partitioning",
+    "profile",
+    "raft",
+    "records",
+    "role",
+    "tcp_clients",
+    "tls",
+    "tls_dir",
+    "weight",
+    "zone",
+];
+
 /// Keys at the top of a configuration file other than `cluster`, and the environment variables that override them.
 #[derive(Clone, Default)]
 pub struct Sections {
@@ -155,7 +182,7 @@ impl Sections {
         let mut known = vec![CLUSTER];
         known.extend(self.claimed.iter().map(String::as_str));
         let other_program = "if it is the section of another program, run this command with that program";
-        let help = similar(&entry.key, &known).unwrap_or_else(|| other_program.to_owned());
+        let help = suggestion(&entry.key, &known).unwrap_or_else(|| other_program.to_owned());
         unknown_key(entry, "", &known, Some(help)).private()
     }
 }
@@ -170,7 +197,7 @@ impl fmt::Debug for Sections {
 
 /// Whether `key` at the top of a file is `cluster`, or could be a mistake for it or for one of its settings.
 fn is_reserved(key: &str) -> bool {
-    key.is_empty() || key.contains('.') || suggestion(key, &[CLUSTER]).is_some()
+    key.is_empty() || key.contains('.') || similar(key, &[CLUSTER]).is_some() || RESERVED.contains(&key)
 }
 
 fn check_name(name: &str) -> Result<(), ConfigError> {

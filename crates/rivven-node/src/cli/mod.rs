@@ -276,6 +276,14 @@ fn run_process(setup: Setup<'_>) -> ExitCode {
     if let Some(code) = lock::run_if_keeper() {
         return code;
     }
+    if tokio::runtime::Handle::try_current().is_ok() {
+        let cause = "`rivven_node::main` was called inside a tokio runtime, but starts its own";
+        let remedy = "remove `#[tokio::main]` and `async` from the function `main`";
+        return end(
+            Err(Failure::new(codes::SETUP_FAILED, cause).with_remedy(remedy)),
+            Ok(()),
+        );
+    }
     name::learn();
     let parser = typed::with_negative_numbers(typed::with_checked_paths(command()));
     let parsed = parser.try_get_matches();
@@ -307,7 +315,10 @@ fn run_process(setup: Setup<'_>) -> ExitCode {
 }
 
 fn run_command(command: Command, setup: Setup<'_>, out: &mut Output) -> Result<(), Failure> {
-    if matches!(command, Command::Kv(_) | Command::Consume(_) | Command::State(_)) {
+    if matches!(
+        command,
+        Command::Kv(_) | Command::Consume(_) | Command::State(_) | Command::Election(_) | Command::Group(_)
+    ) {
         out.print_data();
     }
     match command {

@@ -74,7 +74,6 @@ pub(crate) fn run(args: &RunArgs, setup: Setup<'_>, out: &mut Output) -> Result<
         }
         // The program takes its metric handles in its setup, and libraries take theirs when they start.
         let metrics = MetricsRecorder::install().ok();
-        let app = App::build(&loaded, sections.clone(), setup)?;
         let mut config = loaded.clone();
         // Holds the data of `--dev`, which is deleted once the node has stopped.
         let _temporary = if args.dev {
@@ -82,6 +81,7 @@ pub(crate) fn run(args: &RunArgs, setup: Setup<'_>, out: &mut Output) -> Result<
         } else {
             None
         };
+        let app = App::build(&config, sections.clone(), setup)?;
         if args.end_with_stdin {
             stop.watch_stdin()?;
         }
@@ -104,7 +104,10 @@ async fn serve(node: Prepared, mut stop: Stop, reload: Reload, own: &Lifecycle) 
     let addresses = (address(&admin), address(&health));
     let data_dir = config.data_dir.clone().unwrap_or_default();
     let token_file = std::path::absolute(token_path(&data_dir))?;
-    let activity = format!("it opens and checks the data in {}", data_dir.display());
+    let mut activity = format!("it opens and checks the data in {}", data_dir.display());
+    if app.has_slow_values() {
+        activity.insert_str(0, "its program creates shared values, and then ");
+    }
     let anonymous = config.admin.anonymous;
     let open_metrics = metrics.clone().filter(|_| anonymous != AnonymousAccess::Health);
     let startup = Startup::new(activity, open_metrics);

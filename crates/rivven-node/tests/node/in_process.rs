@@ -104,4 +104,8 @@ async fn a_fault_of_the_program_is_the_error_of_the_start() {
 
     let refused = dev_with::<1>("prizes: []", |_| Ok(())).await.unwrap_err();
     assert_eq!(refused.code(), "config-unknown-key");
+    let refused = dev_with::<1>("cluster: { node_id: 7 }", |_| Ok(()))
+        .await
+        .unwrap_err();
+    assert_eq!(refused.code(), "config-invalid-value");
 }
