@@ -63,6 +63,8 @@ pub(crate) struct Facts<'a> {
     /// Whether the set has too few shards for all nodes, and this node starts for the first time. It then replaces no
     /// release that worked, and a trial would only move a shard to and fro.
     pub(crate) is_spare: bool,
+    /// Whether the controller is known to grant trials, so that the process waits for its own however long it takes.
+    pub(crate) grants_trials: bool,
     /// Trial that the stored key of this process asks for.
     pub(crate) asked: Option<u32>,
     pub(crate) peers: &'a [Peer],
@@ -247,7 +249,8 @@ impl Fitness {
         let Some(trial) = &mut self.trial else {
             return;
         };
-        if facts.asked != Some(trial.shard) || (facts.owner)(trial.shard) == Some(facts.me) {
+        let is_granted = (facts.owner)(trial.shard) == Some(facts.me);
+        if is_granted || facts.grants_trials || facts.asked != Some(trial.shard) {
             trial.since = facts.now;
         }
         let is_overdue = facts.now >= trial.since + TRIAL_WAIT;

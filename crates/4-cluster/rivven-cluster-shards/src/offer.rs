@@ -31,6 +31,9 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(20);
 /// Number of writes that are in flight at a time.
 const MAX_WRITES: usize = 32;
 
+/// Feature level from which no controller ignores trials.
+const TRIALS_LEVEL: u32 = 10;
+
 /// Next write for a set.
 enum Step {
     Create,
@@ -43,6 +46,8 @@ enum Step {
 #[derive(Default)]
 struct Round {
     revision: u64,
+    /// See [`Facts::grants_trials`].
+    grants_trials: bool,
     steps: Vec<(Arc<SetStatus>, Step)>,
     /// Keys of processes that have ended, with their revisions.
     outdated: Vec<(String, u64)>,
@@ -73,9 +78,10 @@ impl Offers {
         let mut stage = node.context.subscribe_stage();
         while node.context.stage() == Stage::Up {
             map.mark_unchanged();
-            let read = node
-                .raft
-                .read(Consistency::Stale, RETRY_INTERVAL, |state| self.plan(state));
+            let grants_trials = node.raft.has_level(TRIALS_LEVEL).await;
+            let read = node.raft.read(Consistency::Stale, RETRY_INTERVAL, |state| {
+                self.plan(state, grants_trials)
+            });
             let Ok(mut round) = read.await.map(|read| read.value) else {
                 sleep(RETRY_INTERVAL).await;
                 continue;
@@ -99,9 +105,10 @@ impl Offers {
         }
     }
 
-    fn plan(&self, state: &ClusterState) -> Round {
+    fn plan(&self, state: &ClusterState, grants_trials: bool) -> Round {
         let mut round = Round {
             revision: state.kv.revision(),
+            grants_trials,
             outdated: servers::outdated(&state.kv, state.partitions.map(), MAX_WRITES),
             ..Round::default()
         };
@@ -137,6 +144,7 @@ impl Offers {
             count: set.count,
             is_drained: node.status == NodeStatus::Draining,
             is_spare: is_spare(map, me, set.count),
+            grants_trials: round.grants_trials,
             asked: own.as_ref().and_then(|own| own.trial),
             peers: &peers,
             owner: &owner,

@@ -46,6 +46,7 @@ impl Pair {
             count: 4,
             is_drained: false,
             is_spare: false,
+            grants_trials: false,
             asked: self.trial(),
             peers: std::slice::from_ref(&self.peer),
             owner: &|_| Some(2),
