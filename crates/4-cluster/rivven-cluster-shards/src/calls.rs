@@ -46,20 +46,9 @@ impl<D> Open<D> {
 }
 
 impl<D: Send + Sync + 'static> Owner<D> {
-    /// Runs `handler` with the data of the shard of `key`, if this node owns it.
+    /// Runs `handler` with the data of the shard `number`, if this node owns it.
     ///
     /// A panic of the handler passes through, and makes the node gain the shard anew.
-    pub(crate) async fn call<F: Future>(
-        &self,
-        key: &[u8],
-        call: ShardCall,
-        handler: impl FnOnce(Arc<D>) -> F,
-    ) -> Result<F::Output, Rejection> {
-        let number = rivven_hashring::key_partition(key, self.status.count);
-        self.call_shard(number, call, handler).await
-    }
-
-    /// Like [`Self::call`], for the shard `number`.
     pub(crate) async fn call_shard<F: Future>(
         &self,
         number: u32,

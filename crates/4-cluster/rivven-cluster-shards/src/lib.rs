@@ -11,6 +11,7 @@
 //! | `fitness` | decides whether this process can serve a set |
 //! | `ownership` | tells the program of gains and losses |
 //! | `calls` | runs the calls in between |
+//! | `typed` | passes typed calls to their sets |
 //! | `status` | shows the sets in the status and the readiness, and closes their last shards at a shutdown |
 //!
 //! Part of `rivven-cluster`, which re-exports what programs need. The other items serve the crates of that family,
@@ -24,6 +25,7 @@ mod offer;
 mod ownership;
 mod program;
 mod status;
+mod typed;
 
 use std::{
     fmt,
@@ -43,6 +45,7 @@ use self::{
     offer::Offers,
     ownership::Owner,
     status::SetStatus,
+    typed::TypedCalls,
 };
 pub use self::{
     metrics::METRICS,
@@ -55,6 +58,7 @@ pub use self::{
 pub struct Shards<D> {
     owner: Arc<Owner<D>>,
     calls: Arc<NestedCalls>,
+    typed: Arc<TypedCalls>,
     requester: Requester,
 }
 
@@ -126,6 +130,7 @@ impl<D> fmt::Debug for Shards<D> {
 pub struct ShardHost {
     node: Arc<DutySource>,
     calls: Arc<NestedCalls>,
+    typed: Arc<TypedCalls>,
     is_dataless: bool,
     /// Starts the task that offers all sets.
     offers: Once,
@@ -137,6 +142,7 @@ impl ShardHost {
         Self {
             node: Arc::clone(node),
             calls: NestedCalls::new(router, &node.published),
+            typed: Arc::default(),
             is_dataless,
             offers: Once::new(),
         }
@@ -169,6 +175,7 @@ impl ShardHost {
         Ok(Shards {
             owner,
             calls,
+            typed: Arc::clone(&self.typed),
             requester,
         })
     }
