@@ -119,7 +119,8 @@ impl SessionPool {
         within: Duration,
     ) -> Result<(Bytes, ProposalId), ProposeError> {
         let deadline = Instant::now() + within;
-        loop {
+        // A restore may have ended all sessions of the pool, and each attempt finds that out for one.
+        for _ in 0..=MAX_POOLED_SESSIONS {
             let waiting = Proposal::admit(std::slice::from_ref(&proposal), proposer.limits());
             let waiting = waiting.ok_or(ProposeError::Overloaded)?;
             let permit = timeout_at(deadline, self.in_flight.acquire()).await;
@@ -145,9 +146,14 @@ impl SessionPool {
                 return Ok((reply, id));
             }
             if Instant::now() >= deadline {
-                return Err(no_session(within));
+                break;
             }
         }
+        let cause = "the cluster has lost the session of each attempt".into();
+        Err(ProposeError::NoLeader {
+            waited: within,
+            cause,
+        })
     }
 
     /// Takes a number, in a new session if necessary. Nothing is done if this fails.
