@@ -25,6 +25,11 @@ macro_rules! handles {
                 $crate::Mirror::new($crate::Requester::from(self).kv(), prefix).await
             }
 
+            /// Entity of type `E` with this `id`.
+            pub fn entity<E: $crate::Entity>(&self, id: impl Into<String>) -> $crate::EntityRef<E> {
+                $crate::EntityRef::new($crate::Requester::from(self), id)
+            }
+
             /// Any node that serves a call. A node prefers itself.
             pub fn any_node(&self) -> $crate::Target {
                 $crate::Target::any_node($crate::Requester::from(self))

@@ -5,6 +5,7 @@
 )]
 
 mod backend;
+mod call_numbers;
 mod contender;
 mod election;
 mod guards;
@@ -38,6 +39,7 @@ use rivven_transport::identity::Rights;
 
 use self::{
     backend::{Backend, local::Local, remote::Remote},
+    call_numbers::CallNumbers,
     read_options::ReadOptions,
 };
 use crate::{ReadError, WriteError};
@@ -422,6 +424,11 @@ impl Kv {
         self.backend
             .catch_up(self.read_options(Consistency::Linearizable))
             .await
+    }
+
+    /// Ids and mark of this process's calls of entities.
+    pub(crate) fn call_numbers(&self) -> &CallNumbers {
+        &self.guards.call_numbers
     }
 
     /// Whether the shutdown of the node or client has reached its last steps.

@@ -7,6 +7,7 @@
 
 pub mod calls;
 pub mod client;
+pub mod entity;
 mod error;
 mod handles;
 pub mod kv;
@@ -19,6 +20,7 @@ pub mod typed;
 
 pub use calls::{Call, Context, Target};
 pub use client::{Client, ClientConfig, ClientError, LeaderWatch, TopicLeaders};
+pub use entity::{Entity, EntityRef, Handle};
 pub use error::{
     ReadError, WriteError,
     program::{BoxError, Error, Result},

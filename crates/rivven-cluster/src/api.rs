@@ -6,6 +6,7 @@ mod call_leader;
 mod calls;
 mod data_plane;
 mod dev;
+mod entities;
 pub(super) mod features;
 mod health;
 mod members;

@@ -62,7 +62,7 @@ mod states;
 
 pub use cluster::{Cluster, WeakCluster};
 pub use data_plane::DataPlane;
-pub use rivven_cluster_client::{BoxError, Call, Context, Error, Result, Target};
+pub use rivven_cluster_client::{BoxError, Call, Context, Entity, EntityRef, Error, Handle, Result, Target};
 pub use rivven_cluster_client::{
     Client, ClientConfig, Election, ElectionGuard, Key, KeyWatch, Kv, KvWatch, Lock, LockGuard, Mirror,
     MirrorView, PartitionLeader, ReadError, WriteError,
@@ -121,6 +121,11 @@ pub mod errors {
 /// Calls of a protocol of your own, from a [`Cluster`] or a [`Client`], and their retry policy.
 pub mod calls {
     pub use rivven_cluster_client::{Requester, Retry};
+}
+
+/// Serves the types that implement [`Entity`], with [`Cluster::serve_entities`]. [`Cluster::entity`] calls them.
+pub mod entities {
+    pub use rivven_cluster_entities::Entities;
 }
 
 /// Gives each key one owner among the nodes, with [`Cluster::shards`], and calls it with [`Cluster::call_owner`].

@@ -18,6 +18,7 @@ use rivven_cluster_client::{Requester, client, kv::Guards};
 use rivven_cluster_config::{ClusterConfig, Renewal, validate::CheckedConfig};
 use rivven_cluster_controller as controller;
 use rivven_cluster_drain::{Drainer, ShutdownReport};
+use rivven_cluster_entities::EntityHosts;
 use rivven_cluster_health::{
     cluster_health::{self, Reporter},
     doctor::Instruments,
@@ -86,6 +87,7 @@ pub(crate) struct LocalNode {
     pub(crate) tokens: Arc<JoinTokens>,
     pub(crate) duties: Arc<DutySource>,
     pub(crate) shards: ShardHost,
+    pub(crate) entities: EntityHosts,
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) reporter: Arc<Reporter>,
     pub(crate) instruments: Arc<Instruments>,
@@ -193,6 +195,7 @@ impl LocalNode {
         let node = Self {
             tokens: JoinTokens::serve(&router, (issuer, first_key), &raft, &context, &published),
             shards: ShardHost::new(&duties, &router, plane.is_none()),
+            entities: EntityHosts::new(&duties, &router),
             duties,
             reporter: Reporter::serve(&router, &monitor),
             instruments: Instruments::serve(&router, &monitor, &tasks),

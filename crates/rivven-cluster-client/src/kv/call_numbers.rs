@@ -32,10 +32,10 @@ impl CallNumbers {
 
     /// Notes that the cluster has reached `revision`.
     pub(crate) fn observe(&self, revision: u64) {
-        self.mark.fetch_max(revision, Ordering::Relaxed);
+        self.mark.store(revision, Ordering::Relaxed);
     }
 
-    /// Highest revision that an owner has named.
+    /// Revision that an owner has named last. The highest one would stay wrong after a rollback of all disks.
     pub(crate) fn mark(&self) -> u64 {
         self.mark.load(Ordering::Relaxed)
     }

@@ -13,7 +13,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::once::Writers;
+use super::{call_numbers::CallNumbers, once::Writers};
 
 /// Time limit for the releases.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,6 +33,7 @@ pub struct Guards {
     pub(super) created: Instant,
     /// Sessions of the writes that apply once.
     pub(super) writers: Arc<Writers>,
+    pub(super) call_numbers: Arc<CallNumbers>,
 }
 
 impl Default for Guards {
@@ -42,6 +43,7 @@ impl Default for Guards {
             held: Arc::default(),
             created: Instant::now(),
             writers: Arc::default(),
+            call_numbers: Arc::default(),
         }
     }
 }
