@@ -89,6 +89,7 @@ fn the_programs_shown_are_the_compiled_ones() {
                 "tests/programs/keys/manual_mirror.rs",
             ],
         ),
+        ("docs/entities.md", &["tests/programs/entities/manual.rs"]),
         ("docs/locks.md", &["tests/programs/locks/manual.rs"]),
         ("docs/partitions.md", &["crates/rivven-cluster/examples/embed.rs"]),
         (

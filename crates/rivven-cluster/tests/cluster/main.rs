@@ -13,6 +13,7 @@ mod common;
 mod credentials;
 mod damaged;
 mod data_plane;
+mod entity_grants;
 mod examples;
 mod exit;
 mod founding;
