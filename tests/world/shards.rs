@@ -224,11 +224,8 @@ fn a_cart_survives_its_owner_and_the_example_stays_within_60_lines() {
         let hosts = hosts.await;
         let client = world.client().await;
         let add = async |item: &str| {
-            let request = ("ann".to_owned(), item.to_owned());
-            client
-                .call_owner::<carts::Add>("carts", &request, CallCtx::timeout(30 * SECOND))
-                .await
-                .unwrap()
+            let owner = client.owner("carts", "ann").with_timeout(30 * SECOND);
+            owner.call(&carts::Add { item: item.into() }).await.unwrap()
         };
         for host in &hosts {
             add("tea;").await;

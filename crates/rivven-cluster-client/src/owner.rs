@@ -1,7 +1,8 @@
 //! [`OwnerMethod`], and calls to the owner of a key.
 //!
 //! A shard that moves takes no new calls, and waits for its running ones. If these call another shard that moves, both
-//! would wait for each other. So such a call names its shard in a [`NestedCall`], and the other shard admits it.
+//! would wait for each other. So such a call names the shards that wait for it, in a [`NestedCall`] or in the envelope
+//! of a typed call, and the other shard admits it.
 
 use bytes::Bytes;
 use rivven_partition::TopicId;
@@ -26,10 +27,13 @@ use crate::{
 pub type ShardId = (TopicId, u32);
 
 tokio::task_local! {
-    /// Shard whose handler is running. It only names the origin of a call: the called node decides from the partition map
-    /// what that call may do.
-    static HANDLER: ShardId;
+    /// Shards whose handlers wait for the running code, from the outermost. They only name the origin of a call: the called
+    /// node decides from the partition map what that call may do.
+    static CALLING_SHARDS: Vec<ShardId>;
 }
+
+/// Number of calling shards that a call names. Those further out are left off.
+pub const MAX_CALLING_SHARDS: usize = 16;
 
 /// Largest request and response of a nested call, which leaves room for the header of a frame.
 const MAX_NESTED_BYTES: usize = (8 << 20) - 1_024;
@@ -53,11 +57,23 @@ pub struct NestedRequest {
     /// Checksum of the types in `request`. Release 0.1.5 sends none.
     #[serde(deserialize_with = "appended")]
     pub shape: Option<u32>,
+    /// Shards whose handlers wait for that of `from`. Release 0.1.5 sends none.
+    #[serde(deserialize_with = "appended")]
+    pub outer: Vec<ShardId>,
 }
 
 /// Runs `handler` of `shard`, so that its calls of owners name that shard.
 pub fn in_shard<F: Future>(shard: ShardId, handler: F) -> impl Future<Output = F::Output> {
-    HANDLER.scope(shard, handler)
+    let mut shards = CALLING_SHARDS.try_with(Vec::clone).unwrap_or_default();
+    shards.retain(|outer| *outer != shard);
+    shards.push(shard);
+    called_by(shards, handler)
+}
+
+/// Runs `call`, which the handlers of `shards` wait for.
+pub fn called_by<F: Future>(mut shards: Vec<ShardId>, call: F) -> impl Future<Output = F::Output> {
+    shards.drain(..shards.len().saturating_sub(MAX_CALLING_SHARDS));
+    CALLING_SHARDS.scope(shards, call)
 }
 
 /// Method that the owner of a key serves, in a set of shards.
@@ -91,9 +107,12 @@ impl Requester {
         chain.scope(self.repeat_if_idempotent::<M, _>(ctx, attempt)).await
     }
 
-    /// Shard whose handler makes a call now, if this is its node.
-    pub(crate) fn calling_shard(&self) -> Option<ShardId> {
-        self.node_id().and(HANDLER.try_with(|from| *from).ok())
+    /// Shards whose handlers wait for a call that is made now. Empty in a client.
+    pub(crate) fn calling_shards(&self) -> Vec<ShardId> {
+        let shards = self
+            .node_id()
+            .and_then(|_| CALLING_SHARDS.try_with(Vec::clone).ok());
+        shards.unwrap_or_default()
     }
 
     /// Waits for the shards `set`, and calls the owner of `key` with `send`, which gets the number of its shard.
@@ -133,7 +152,8 @@ impl Requester {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, Unanswered> {
-        let from = self.calling_shard();
+        let mut outer = self.calling_shards();
+        let from = outer.pop();
         let body = from.and_then(|_| encoding::to_vec(request).ok());
         let Some((from, body)) = from.zip(body.filter(|body| body.len() <= M::MAX_REQUEST)) else {
             let call = MethodCall::<M>::new(request);
@@ -147,6 +167,7 @@ impl Requester {
             name: M::NAME.to_owned(),
             request: body.into(),
             shape: Some(decode::shape_of(request)),
+            outer,
         };
         let nested = MethodCall::<NestedCall> {
             request: &nested,

@@ -1,60 +1,56 @@
 //! A cart for each customer, cached by the node that owns the customer: `cargo run --example carts`.
 #![allow(clippy::print_stdout, reason = "example")]
-use rivven_cluster::transport::{CallCtx, Rejection, identity::Roles, methods};
-use rivven_cluster::{Cluster, ClusterConfig, Consistency, Kv, StartError, Swap, shards::OwnerMethod};
-use std::{collections::HashMap, error::Error, sync::Arc, time::Duration};
+use rivven_cluster::{Call, Cluster, Context, Result, StartError};
+use serde::{Deserialize, Serialize};
+use std::{collections::HashMap, sync::Arc};
+use tokio::sync::Mutex;
 
-methods! {
-    /// Adds text to the cart of a customer, and returns the cart. An empty text only reads it.
-    pub(crate) Add = 0x8020, "carts.add", Client, 4096 => 2 << 20, (String, String) => String, Roles::ANY;
+/// Adds text to the cart of a customer, and returns the cart. An empty text only reads it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Add {
+    pub(crate) item: String,
 }
 
-impl OwnerMethod for Add {
-    fn key((customer, _): &Self::Request) -> impl AsRef<[u8]> {
-        customer
-    }
+impl Call for Add {
+    const NAME: &str = "carts.add";
+    type Answer = String;
 }
 
-/// Up to 1,000 carts of one shard, each with the revision of its key.
-type Cache = tokio::sync::Mutex<HashMap<String, (Option<u64>, Vec<u8>)>>;
+/// Cached carts of one shard. Each has its own lock, so that a slow write delays one customer only.
+type Carts = Mutex<HashMap<String, Arc<Mutex<Option<String>>>>>;
 
-async fn add(kv: Kv, cache: Arc<Cache>, (customer, item): (String, String)) -> Result<String, Rejection> {
-    let key = format!("carts/{customer}");
-    let mut cache = cache.lock().await;
-    // The cart leaves the cache for now, so that a failed or cancelled call leaves no outdated copy.
-    let mut cached = cache.remove(&key);
-    if cache.len() >= 1_000 {
-        cache.clear();
-    }
-    if cached.is_none() {
-        let stored = kv.get(&key, Consistency::Linearizable).await;
-        let stored = stored.map_err(|error| Rejection::new("cart-not-read", error.to_string()))?;
-        cached = stored.map(|entry| (Some(entry.mod_revision), entry.value.into()));
-    }
-    let (mut revision, mut cart) = cached.unwrap_or_default();
-    if !item.is_empty() {
-        cart.extend(item.bytes());
-        let swapped = kv.swap(&key, revision, Some(cart.clone().into())).await;
-        revision = match swapped.map_err(Rejection::maybe_executed)? {
-            Swap::Done { revision, .. } => Some(revision),
-            Swap::Conflict { .. } => return Err(Rejection::new("cart-changed", "repeat the call")),
-        };
-    }
-    Ok(String::from_utf8_lossy(&cache.entry(key).or_insert((revision, cart)).1).into_owned())
+async fn add(carts: Arc<Carts>, add: Add, cx: Context) -> Result<String> {
+    let cart = {
+        let mut carts = carts.lock().await;
+        if carts.len() >= 1_000 {
+            carts.retain(|_, cart| Arc::strong_count(cart) > 1);
+        }
+        Arc::clone(carts.entry(cx.id().to_owned()).or_default())
+    };
+    let mut cached = cart.lock().await;
+    let append = |items: &mut String| {
+        items.push_str(&add.item);
+        items.clone()
+    };
+    // The cart leaves the cache for now, so that a failed write leaves no outdated copy.
+    let items = match cached.take() {
+        Some(items) if add.item.is_empty() => items,
+        // A key stands in for your database.
+        _ => cx.key(format!("carts/{}", cx.id())).update(append).await?,
+    };
+    Ok(cached.insert(items).clone())
 }
 
 pub(crate) fn serve(node: &Cluster) -> Result<(), StartError> {
-    let kv = node.kv();
-    let carts = node.shards("carts", 32, async |_shard| Ok(Cache::default()))?;
-    carts.serve(Add, move |cache, request| add(kv.clone(), cache, request))
+    let carts = node.shards("carts", 32, async |_shard| Ok(Carts::default()))?;
+    carts.on(add)
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
-    let node = Cluster::start(ClusterConfig::dev_cluster("target/carts", 1)?.remove(0)).await?;
+async fn main() -> Result<()> {
+    let [node] = Cluster::dev().await?;
     serve(&node)?;
-    let request = ("ann".into(), "tea;".into());
-    let ctx = CallCtx::timeout(Duration::from_secs(30));
-    println!("{}", node.call_owner::<Add>("carts", &request, ctx).await?);
+    let tea = Add { item: "tea;".into() };
+    println!("{}", node.owner("carts", "ann").call(&tea).await?);
     Ok(())
 }

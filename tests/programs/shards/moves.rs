@@ -7,13 +7,14 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_cluster::{
-    Cluster, NodeId, Outcome, Result, StartError,
+    Call, Cluster, Context, NodeId, Outcome, Result, StartError,
     calls::Requester,
     identity::Roles,
     shards::{OwnerMethod, Shard, ShardOwner},
     transport::{CallCtx, methods},
 };
 use rivven_sim::run;
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::{SECOND, SET, Who, key_of};
@@ -155,4 +156,44 @@ impl ShardOwner for Stuck {
     async fn lose(&self, _: Arc<()>) {
         pending().await
     }
+}
+
+/// Waits a second, and then calls the next of these sets.
+#[derive(Serialize, Deserialize)]
+struct Relay(Vec<String>);
+
+impl Call for Relay {
+    const NAME: &str = "test.relay";
+    type Answer = ();
+}
+
+async fn relay(_: Arc<()>, Relay(mut sets): Relay, cx: Context) -> Result<()> {
+    sleep(SECOND).await;
+    if let Some(set) = sets.pop() {
+        cx.owner(set, "key").call(&Relay(sets)).await?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_chain_that_returns_to_a_moving_shard_through_another_stalls_no_move() {
+    run(0, async |world| {
+        let hosts = world.cluster(3, |node| Cluster::start(node.config())).await;
+        let [first, second, third] = [0, 1, 2].map(|at| hosts[at].cluster().unwrap());
+        for (node, set) in [(&first, "moves"), (&second, "moves"), (&third, "stays")] {
+            node.shards(set, 1, async |_| Ok(())).unwrap().on(relay).unwrap();
+            sleep(3 * SECOND).await;
+        }
+        let owner = || third.partitions().leader("moves", 0).unwrap().node;
+        let before = owner();
+        let target = third.owner("moves", "key");
+        let request = Relay(vec!["moves".into(), "stays".into()]);
+        let drain = async {
+            sleep(SECOND / 2).await;
+            third.drain(before, 10 * SECOND).await.unwrap();
+        };
+        let (answer, ()) = tokio::join!(target.call(&request), drain);
+        answer.unwrap();
+        assert_ne!(owner(), before);
+    });
 }

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use rivven_cluster_client::owner::{NestedCall, NestedRequest, ShardId};
+use rivven_cluster_client::owner::{MAX_CALLING_SHARDS, NestedCall, NestedRequest, ShardId, called_by};
 use rivven_cluster_metadata::published::Published;
 use rivven_cluster_runtime::StartError;
 use rivven_partition::TopicName;
@@ -80,8 +80,14 @@ impl NestedCalls {
         Ok(())
     }
 
-    /// Priority of a call that a handler or `lose` of the shard `from` makes.
-    pub(crate) fn priority(&self, from: ShardId) -> Priority {
+    /// Priority of a call that handlers or `lose` of the shards `from` wait for.
+    pub(crate) fn priority(&self, from: &[ShardId]) -> Priority {
+        let nearest = from.iter().rev().take(MAX_CALLING_SHARDS);
+        let priorities = nearest.map(|shard| self.priority_of(*shard));
+        priorities.max().unwrap_or(Priority::Ordinary)
+    }
+
+    fn priority_of(&self, from: ShardId) -> Priority {
         if let Some(priority) = lock(&self.service.closing).get(&from) {
             return *priority;
         }
@@ -106,6 +112,7 @@ async fn pass_on(
         name,
         request,
         shape,
+        outer,
     }: NestedRequest,
 ) -> Result<Bytes, Rejection> {
     let unknown = || {
@@ -121,10 +128,11 @@ async fn pass_on(
         shape,
         ..method.ok_or_else(unknown)?
     };
-    let priority = calls.priority(from);
+    let from = [outer, vec![from]].concat();
+    let priority = calls.priority(&from);
     let inner = calls.inner_routers.iter().find(|(served, _)| *served == priority);
     let router = inner.map_or(&calls.router, |(_, router)| router);
-    let answer = router.call_here(caller, method, request).await;
+    let answer = called_by(from, router.call_here(caller, method, request)).await;
     answer.map_err(|error| match failures::for_program(error) {
         CallError::Rejected(rejection) => rejection,
         error if error.outcome() == Outcome::NotDone => error.explain().into(),

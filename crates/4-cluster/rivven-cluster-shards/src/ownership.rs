@@ -7,7 +7,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use metrics::counter;
-use rivven_cluster_client::owner::in_shard;
+use rivven_cluster_client::{calls::rejection_of, owner::in_shard};
 use rivven_cluster_metadata::published::Published;
 use rivven_cluster_partitions::{Duties, Duty, Lead, Release, ReportError, duty::DutySource};
 use rivven_cluster_runtime::{context::Context, status::Stage};
@@ -227,7 +227,7 @@ impl<D: Send + Sync + 'static> Owner<D> {
         let returned = result.map_err(|panic| format!("it has panicked: {}", panic_text(&*panic)))?;
         let open = Arc::new(Open {
             shard,
-            data: Arc::new(returned.map_err(|error| error.to_string())?),
+            data: Arc::new(returned.map_err(|error| rejection_of(error).message)?),
             calls: Lifecycle::default(),
             awaited_calls: Lifecycle::default(),
             last_calls: Lifecycle::default(),

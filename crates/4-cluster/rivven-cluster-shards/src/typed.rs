@@ -15,6 +15,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster_client::{
     BoxError, Call, Context, Requester,
     calls::{Addressee, CallSpec, Envelope, Guarded, Handler, erase},
+    owner::called_by,
 };
 use rivven_cluster_runtime::StartError;
 use rivven_transport::{Caller, Rejection, identity::Role};
@@ -158,11 +159,19 @@ impl ServedCall {
             Rejection::new(codes::UNKNOWN_METHOD, cause)
         })?;
         // Only nodes run the handlers of shards.
-        let from = envelope.from.filter(|_| caller.role == Some(Role::Node));
-        let priority = from.and_then(|from| Some(self.nested.upgrade()?.priority(from)));
+        let from = match caller.role {
+            Some(Role::Node) => envelope.from,
+            _ => Vec::new(),
+        };
+        let nested = (!from.is_empty()).then(|| self.nested.upgrade()).flatten();
+        let priority = nested.map_or(Priority::Ordinary, |nested| nested.priority(&from));
         let cx = Context::new(self.requester.clone(), caller, envelope.key.to_owned());
         let request = body.slice_ref(envelope.request);
-        Ok(handler(priority.unwrap_or(Priority::Ordinary), request, cx))
+        let answer = handler(priority, request, cx);
+        Ok(match from.is_empty() {
+            true => answer,
+            false => called_by(from, answer).boxed(),
+        })
     }
 }
 

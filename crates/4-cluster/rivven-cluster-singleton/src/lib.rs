@@ -30,6 +30,7 @@ use futures_util::future::BoxFuture;
 use metrics::{counter, gauge};
 use rivven_cluster_client::{
     BoxError, Kv, LockError, ReadError, Requester, Swap,
+    calls::rejection_of,
     kv::{Holder, check_name},
 };
 use rivven_cluster_metadata::published::Published;
@@ -438,7 +439,7 @@ impl JobRunner {
 /// Error or panic with which the task of a job has ended.
 fn error_of(ended: Result<Option<Result<(), BoxError>>, JoinError>) -> Option<String> {
     match ended {
-        Ok(returned) => Some(returned?.err()?.to_string()),
+        Ok(returned) => Some(rejection_of(returned?.err()?).message),
         Err(error) => {
             let panic = error.try_into_panic().ok()?;
             Some(format!("it has panicked: {}", panic_text(&*panic)))

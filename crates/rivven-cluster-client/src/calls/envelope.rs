@@ -17,8 +17,8 @@ pub struct Envelope<'a> {
     pub set: &'a str,
     /// Key, which decides the shard.
     pub key: &'a str,
-    /// Shard whose handler makes the call. See [`crate::owner`].
-    pub from: Option<ShardId>,
+    /// Shards whose handlers wait for the call. See [`crate::owner`].
+    pub from: Vec<ShardId>,
     /// Encoded request.
     #[serde(serialize_with = "as_bytes")]
     pub request: &'a [u8],
@@ -66,7 +66,7 @@ mod tests {
         let envelope = Envelope {
             set: "carts",
             key: "ann",
-            from: Some((TopicId(7), 3)),
+            from: vec![(TopicId(7), 3)],
             request: b"\xa0",
         };
         let body = envelope.encode().unwrap();

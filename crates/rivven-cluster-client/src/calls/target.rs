@@ -89,6 +89,24 @@ impl Target {
         decode_answer::<C>(&answer)
     }
 
+    /// Sends `request` once to `node`, as if it were the owner. For checks that other nodes refuse it.
+    ///
+    /// # Errors
+    /// As [`Self::call`]. Also fails unless this target is an owner.
+    #[doc(hidden)]
+    pub async fn call_as_if_owner<C: Call>(&self, node: NodeId, request: &C) -> Result<C::Answer, Error> {
+        let Receiver::Owner { set, key } = &self.receiver else {
+            return Err(Error::new(codes::MALFORMED_REQUEST, "the target is no owner"));
+        };
+        let body = encode_request(request)?;
+        let spec = CallSpec::of::<C>();
+        let call = self
+            .requester
+            .owner_call(Addressee::Owner, spec, set, key, &body)?;
+        let ctx = CallCtx::timeout(self.timeout);
+        decode_answer::<C>(&self.requester.send_to(node, &call, ctx).await?)
+    }
+
     /// Part of [`Self::call`] that does not depend on the types of the call.
     fn send(&self, spec: CallSpec, body: Vec<u8>) -> BoxFuture<'_, Result<Bytes, Error>> {
         let requester = &self.requester;
@@ -155,23 +173,35 @@ impl Requester {
         request: &[u8],
         ctx: CallCtx,
     ) -> Result<Bytes, CallError> {
-        let from = self.calling_shard();
-        let body = Envelope {
-            set,
-            key,
-            from,
-            request,
-        }
-        .encode();
-        let body = body.map_err(|error| CallError::Rejected(error.into()))?;
-        let mut method = spec.method(addressee);
-        method.key = Some(call_key(spec.name, key.as_bytes()));
-        let call = &EncodedCall { method, body };
+        let call = &self.owner_call(addressee, spec, set, key, request)?;
         let send = move |shard| self.call_leader_at_most_once(set, shard, call, ctx, REPLACED_GRACE);
         let attempt = || self.call_owner_at_most_once(set, key.as_bytes(), ctx, send);
         // An attempt follows the owner by itself.
         let mut policy = policy(spec, ctx).only_after_unknown();
         self.chain().scope(self.retry(&mut policy, attempt)).await
+    }
+
+    /// Puts the encoded `request` into its envelope.
+    fn owner_call(
+        &self,
+        addressee: Addressee,
+        spec: CallSpec,
+        set: &str,
+        key: &str,
+        request: &[u8],
+    ) -> Result<EncodedCall, CallError> {
+        let envelope = Envelope {
+            set,
+            key,
+            from: self.calling_shards(),
+            request,
+        };
+        let body = envelope
+            .encode()
+            .map_err(|error| CallError::Rejected(error.into()))?;
+        let mut method = spec.method(addressee);
+        method.key = Some(call_key(spec.name, key.as_bytes()));
+        Ok(EncodedCall { method, body })
     }
 
     /// Sends `call` once: to `node`, or else to any node.

@@ -9,7 +9,7 @@ pub(crate) mod example;
 
 use std::time::Duration;
 
-use rivven_cluster::{Client, NodeId, Outcome, transport::CallCtx};
+use rivven_cluster::{Client, NodeId, Outcome};
 
 use self::example::Add;
 use super::history::Operation;
@@ -26,13 +26,12 @@ const PROBE_LIMIT: Duration = Duration::from_millis(300);
 /// Adds one item to the cart `pair`. Returns the operation and whether its outcome is known, or `None` if it certainly
 /// had no effect.
 ///
-/// `time_factor` multiplies the time limit. The owner must read a cart again after a cancelled call, so a limit below five
-/// round trips would cancel every further call too.
+/// `time_factor` multiplies the time limit.
 pub(super) async fn add(client: &Client, pair: u64, time_factor: u32) -> Option<(Operation, bool)> {
-    let request = (pair.to_string(), "x".to_owned());
-    let added = client
-        .call_owner::<Add>("carts", &request, CallCtx::timeout(LIMIT * time_factor))
-        .await;
+    let owner = client
+        .owner("carts", pair.to_string())
+        .with_timeout(LIMIT * time_factor);
+    let added = owner.call(&Add { item: "x".into() }).await;
     if added
         .as_ref()
         .is_err_and(|error| error.outcome() == Outcome::NotDone)
@@ -50,18 +49,16 @@ pub(super) async fn add(client: &Client, pair: u64, time_factor: u32) -> Option<
 
 /// Counts the items in the cart `pair`, at `node` or else at the owner.
 pub(super) async fn count(client: &Client, pair: u64, node: Option<NodeId>) -> anyhow::Result<Operation> {
-    let request = (pair.to_string(), String::new());
+    let owner = client.owner("carts", pair.to_string());
+    let read = Add { item: String::new() };
     let cart = match node {
         Some(node) => {
-            client
-                .call::<Add>(node, &request, CallCtx::timeout(PROBE_LIMIT))
+            owner
+                .with_timeout(PROBE_LIMIT)
+                .call_as_if_owner(node, &read)
                 .await?
         }
-        None => {
-            client
-                .call_owner::<Add>("carts", &request, CallCtx::timeout(LIMIT))
-                .await?
-        }
+        None => owner.with_timeout(LIMIT).call(&read).await?,
     };
     let found = cart.len() as u64;
     Ok(Operation::Get { key: 0, found })
