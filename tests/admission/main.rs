@@ -83,8 +83,15 @@ struct Nested(usize);
 impl Serialize for Nested {
     fn serialize<S: serde::Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         use serde::ser::SerializeTuple as _;
+        /// Variants of `Filter`, without their values.
+        #[derive(Serialize)]
+        enum Level {
+            All,
+            Not,
+        }
         let mut bytes = out.serialize_tuple(self.0)?;
-        (1..=self.0).try_for_each(|level| bytes.serialize_element(&u8::from(level < self.0)))?;
+        (1..self.0).try_for_each(|_| bytes.serialize_element(&Level::Not))?;
+        bytes.serialize_element(&Level::All)?;
         bytes.end()
     }
 }

@@ -71,11 +71,10 @@ fn the_programs_shown_are_the_compiled_ones() {
             &["tests/support/telemetry/examples/telemetry/bridge.rs"],
         ),
         (
-            "docs/calls.md",
+            "docs/methods.md",
             &[
                 "tests/world/stock.rs",
                 "crates/rivven-admin/tests/embedded/pictures.rs",
-                "crates/rivven-admin/tests/embedded/calls.rs",
             ],
         ),
         (
@@ -90,6 +89,7 @@ fn the_programs_shown_are_the_compiled_ones() {
             ],
         ),
         ("docs/entities.md", &["tests/programs/entities/manual.rs"]),
+        ("docs/calls.md", &["tests/programs/calls/manual.rs"]),
         ("docs/locks.md", &["tests/programs/locks/manual.rs"]),
         ("docs/partitions.md", &["crates/rivven-cluster/examples/embed.rs"]),
         (

@@ -1,4 +1,4 @@
-//! Call that works on nodes and in clients, as `docs/calls.md` shows it.
+//! Call that works on nodes and in clients, as `docs/methods.md` shows it.
 
 use rivven_cluster::calls::{Requester, Retry};
 use rivven_cluster::identity::Roles;

@@ -1,4 +1,4 @@
-//! Tests of a program that embeds a node: its own recorder, its own server, and its own calls.
+//! Tests of a program that embeds a node: its own recorder, its own server, and its own methods.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
 
@@ -20,7 +20,7 @@ use rivven_admin::{AdminToken, HealthService, TOKEN_BYTES};
 use rivven_cluster::{
     configuration::AuditTarget,
     identity::{Access, AccessRole, KeyGrant, Principal, Rights, Role},
-    transport::{self, CallCtx, methods},
+    transport::{self, CallCtx},
 };
 use tokio::{
     task::JoinSet,
@@ -28,8 +28,6 @@ use tokio::{
 };
 use tower_service::Service as _;
 
-#[path = "embedded/calls.rs"]
-mod calls;
 #[path = "embedded/pictures.rs"]
 mod pictures;
 #[path = "embedded/serve.rs"]
@@ -161,44 +159,6 @@ async fn a_program_serves_the_api_and_records_every_series_of_the_alerts() {
     ask(&mut router, "DELETE /admin/v1/kv/a/b", Some(&token)).await;
     recorder.reaches(problem, 0.0).await;
     cluster.kill().await;
-}
-
-methods! {
-    /// [`calls::Price`] with another request under the same id.
-    ChangedPrice = 0x8020, "shop.price", Client, 256 => 16, (String, String) => u64;
-}
-
-#[tokio::test]
-async fn own_calls_work_at_every_step_of_a_rolling_upgrade() {
-    let rig = Rig::new(2);
-    let two = rig.start(2).await;
-    let one = rig.start(1).await;
-    for node in [&one, &two] {
-        node.wait_ready(LIMIT).await.unwrap();
-    }
-    let price = |_: &str, currency: &str| if currency == "EUR" { 10 } else { 12 };
-    let item = "tea".to_owned();
-    let ctx = || CallCtx::timeout(LIMIT);
-
-    // Node 1 runs release 2, and node 2 release 1.
-    calls::serve(&one, price);
-    two.router()
-        .register::<calls::Price, _, _>(|_, _| async { Ok(10) });
-    assert_eq!(two.call::<calls::Price>(1, &item, ctx()).await.unwrap(), 10);
-    assert_eq!(calls::ask(&one, 2, "tea", "EUR").await.unwrap(), 10);
-    let refused = calls::ask(&one, 2, "tea", "USD").await.unwrap_err();
-    assert_eq!(refused.code(), "unknown-method");
-    let request = (item.clone(), "USD".to_owned());
-    let ignored = one.call::<ChangedPrice>(2, &request, ctx()).await.unwrap();
-    assert_eq!(ignored, 10, "an old node ignores a field that is appended");
-
-    // Node 2 is upgraded, and later to release 3, which lacks the old call.
-    calls::serve(&two, price);
-    assert_eq!(calls::ask(&one, 2, "tea", "USD").await.unwrap(), 12);
-    two.router().unregister::<calls::Price>();
-    assert_eq!(calls::ask(&one, 2, "tea", "EUR").await.unwrap(), 10);
-    one.kill().await;
-    two.kill().await;
 }
 
 #[tokio::test]

@@ -1,48 +1,37 @@
-//! Own methods between nodes, with typed requests and responses, over the cluster's mutual TLS.
+//! A typed call between nodes, over the cluster's mutual TLS.
 //!
 //! `cargo run --example calls`
 #![allow(clippy::print_stdout, reason = "an example shows what happens")]
 
-use std::{error::Error, time::Duration};
+use rivven_cluster::{Call, Cluster, Context, Error, Result};
+use serde::{Deserialize, Serialize};
 
-use rivven_cluster::{
-    Cluster, ClusterConfig,
-    transport::{CallCtx, Rejection, methods},
-};
+#[derive(Serialize, Deserialize)]
+struct Divide {
+    number: u64,
+    by: u64,
+}
 
-methods! {
-    /// Divides two numbers. Request and response have at most 32 bytes.
-    Divide = 0x8010, "example.divide", Client, 32 => 32, (u64, u64) => u64;
+impl Call for Divide {
+    const NAME: &str = "example.divide";
+    type Answer = u64;
+}
+
+async fn divide(Divide { number, by }: Divide, cx: Context) -> Result<u64> {
+    println!("dividing {number} by {by} for node {}", cx.caller().peer.node);
+    Ok(number.checked_div(by).ok_or("cannot divide by zero")?)
 }
 
 #[tokio::main]
-pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
-    let dir = tempfile::tempdir()?;
-    let mut nodes = Vec::new();
-    for config in ClusterConfig::dev_cluster(dir.path(), 2)? {
-        let node = Cluster::start(config).await?;
-        let id = node.node_id();
-        node.router()
-            .register::<Divide, _, _>(move |caller, (number, by)| async move {
-                println!("node {id} divides {number} by {by} for node {}", caller.peer.node);
-                let result = number.checked_div(by);
-                result.ok_or_else(|| Rejection::new("division-by-zero", "divide by another number"))
-            });
-        nodes.push(node);
-    }
-    let [one, _] = &nodes[..] else {
-        return Err("two nodes are needed".into());
-    };
-    one.wait_ready(Duration::from_secs(30)).await?;
+pub(crate) async fn main() -> Result<(), Error> {
+    let [first, second] = Cluster::dev().await?;
+    second.serve(divide)?;
 
-    let ctx = || CallCtx::timeout(Duration::from_secs(5));
-    let result = one.call::<Divide>(2, &(42, 6), ctx()).await?;
+    // The first node has no handler, so the call goes on to the second.
+    let result = first.any_node().call(&Divide { number: 42, by: 6 }).await?;
     println!("the result is {result}");
-    if let Err(error) = one.call::<Divide>(2, &(42, 0), ctx()).await {
-        println!("{error}; outcome: {:?}", error.outcome());
-    }
-    for node in nodes {
-        node.kill().await;
+    if let Err(error) = first.node(2).call(&Divide { number: 42, by: 0 }).await {
+        println!("{error}; code: {}, outcome: {:?}", error.code(), error.outcome());
     }
     Ok(())
 }

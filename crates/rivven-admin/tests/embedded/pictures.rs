@@ -1,4 +1,4 @@
-//! Method that clients may call, as `docs/calls.md` shows it.
+//! Method that clients may call, as `docs/methods.md` shows it.
 
 use rivven_cluster::identity::Roles;
 use rivven_cluster::transport::admission::{Cost, Declaration};

@@ -13,7 +13,7 @@ const HIGHEST_MAX_BYTES: usize = 8_000_000;
 const MAX_HEADER_BYTES: usize = 128 << 10;
 
 /// Longest name of a call in bytes.
-const MAX_NAME_BYTES: usize = 128;
+const MAX_CALL_NAME_BYTES: usize = 128;
 
 /// Request that a handler answers. It is encoded with the names of its fields, so it can gain optional ones.
 ///
@@ -104,11 +104,11 @@ impl CallSpec {
     /// The rule that the name breaks.
     pub fn check_name(&self) -> Result<(), String> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte);
-        if (1..=MAX_NAME_BYTES).contains(&self.name.len()) && self.name.bytes().all(is_allowed) {
+        if (1..=MAX_CALL_NAME_BYTES).contains(&self.name.len()) && self.name.bytes().all(is_allowed) {
             return Ok(());
         }
         Err(format!(
-            "{:?} is no name of a call; use 1 to {MAX_NAME_BYTES} letters, digits, `.`, `-`, `_` and `:`",
+            "{:?} is no name of a call; use 1 to {MAX_CALL_NAME_BYTES} letters, digits, `.`, `-`, `_` and `:`",
             self.name
         ))
     }

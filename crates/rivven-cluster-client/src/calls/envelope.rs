@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::owner::ShardId;
 
 /// Longest key of a call to an owner, in bytes.
-const MAX_KEY_BYTES: usize = 16 << 10;
+const MAX_OWNER_KEY_BYTES: usize = 16 << 10;
 
 /// Address of a call to an owner. It travels apart from the request, so one type of request can serve several sets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,9 +34,9 @@ impl<'a> Envelope<'a> {
     }
 
     pub(super) fn encode(&self) -> Result<Bytes, Explanation> {
-        if self.key.len() > MAX_KEY_BYTES {
+        if self.key.len() > MAX_OWNER_KEY_BYTES {
             let cause = format!(
-                "the key has {} bytes, and the limit is {MAX_KEY_BYTES}",
+                "the key has {} bytes, and the limit is {MAX_OWNER_KEY_BYTES}",
                 self.key.len()
             );
             return Err(Explanation::new(codes::REQUEST_TOO_LARGE, cause).with_remedy("use a shorter key"));

@@ -4,13 +4,15 @@ use std::future::ready;
 
 use bytes::Bytes;
 use rivven_cluster::{
-    ClientConfig, Outcome,
+    Call, ClientConfig, Outcome,
     calls::Requester,
     identity::{AccessChange, KeyGrant, KeyGrants, Label, Roles, SanTemplate, Subject, issue_with_access},
     shards::OwnerMethod,
     simulation,
     transport::{CallCtx, Rejection, Transfer, TransferCtx, methods},
 };
+
+use serde::{Deserialize, Serialize};
 
 use crate::common::{TIMEOUT, new_rig};
 
@@ -24,6 +26,15 @@ impl OwnerMethod for Debit {
     fn key((): &()) -> impl AsRef<[u8]> {
         "account"
     }
+}
+
+/// Typed call with the grant of `Order`.
+#[derive(Serialize, Deserialize)]
+struct TypedOrder;
+
+impl Call for TypedOrder {
+    const NAME: &str = "shop.order";
+    type Answer = ();
 }
 
 struct Import;
@@ -46,6 +57,8 @@ async fn a_restricted_client_reaches_only_the_handlers_that_it_is_granted() {
     let ctx = || CallCtx::timeout(TIMEOUT);
     let accounts = node.shards("accounts", 1, async |_| Ok(())).unwrap();
     accounts.serve(Debit, |_, ()| ready(Ok(()))).unwrap();
+    accounts.on(async |_, _: TypedOrder, _| Ok(())).unwrap();
+    node.serve(async |_: TypedOrder, _| Ok(())).unwrap();
     node.router()
         .serve(Order, &Requester::from(node), move |node, ()| async move {
             let debited = node.call_owner::<Debit>("accounts", &(), ctx()).await;
@@ -98,6 +111,11 @@ async fn a_restricted_client_reaches_only_the_handlers_that_it_is_granted() {
             expected.map(|is_served| (!is_served).then(refusal)),
             "{name}"
         );
+        for target in [client.any_node(), client.owner("accounts", "ann")] {
+            let error = target.with_timeout(TIMEOUT).call(&TypedOrder).await.err();
+            let error = error.map(|error| (error.code().to_owned(), error.outcome()));
+            assert_eq!(error, errors[0], "{name}");
+        }
         client.shutdown().await;
     }
     node.kill().await;

@@ -71,7 +71,7 @@ fn every_value_arrives_unchanged() {
     check_same((i8::MIN, i16::MIN, i32::MIN, i64::MIN, i128::MIN, i128::MAX));
     check_same([-1, i128::from(i64::MIN) - 1, -(1 << 64), -(1 << 64) - 1]);
     check_same((0.1_f32, 0.1_f64, f64::INFINITY, 'ä', String::from("text"), true));
-    check_same((None, Some(None), Some(Some(None)), Some(Some(Some(())))));
+    check_same([None, Some(None), Some(Some(None)), Some(Some(Some(())))]);
     check_same([None, Some(None), Some(Some(None)), Some(Some(Some(0)))]);
     check_same((
         Bytes::from("bytes"),
