@@ -52,7 +52,11 @@ pub(crate) fn main(root: &Path, runs_hello: bool) -> Result<()> {
     }
     // `hello` does not stop its nodes, so its second run recovers their logs as after a kill.
     for _ in 0..2 {
-        wine.check(&built.join("examples/hello.exe"), &[], "node 3 reads b\"hello\"")?;
+        wine.check(
+            &built.join("examples/hello.exe"),
+            &[],
+            "node 3 reads Some(\"hello\")",
+        )?;
     }
     Ok(())
 }

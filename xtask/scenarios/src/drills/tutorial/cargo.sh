@@ -1,21 +1,19 @@
 #!/bin/sh -eu
 # Stands in for cargo, which would compile all dependencies again for a project outside the workspace.
 #
-# `build`, `run` and `test` link the project with those libraries of the workspace that its manifest names.
+# `build` and `run` link the project with those libraries of the workspace that its manifest names.
 # `cargo xtask install` builds such a project from nothing.
 bin=$(dirname "$0")
 case "$*" in
 "new "* | "add "*) exec "$bin/real/cargo" --offline "$@" ;;
-"build --bin rivven-node") exec test -d crates/rivven-node ;;
 build | run) source=src/main.rs program=target/debug/$(basename "$PWD") ;;
 "run --example "*) source=examples/$3.rs program=target/debug/$3 ;;
-"test --example "*) source=examples/$3.rs program=target/debug/test-$3 ;;
 *) echo "the test of the tutorial does not know: cargo $*" >&2; exit 1 ;;
 esac
 
 command=$1
 if [ ! -e "$program" ] || [ -n "$(find "$source" -newer "$program")" ]; then
-    if [ "$command" = test ]; then set -- --test; else set --; fi
+    set --
     for name in $(sed '1,/^\[dependencies]/d; /^\[/,$d; s/ .*//; y/-/_/' Cargo.toml); do
         set -- "$@" --extern "$name=$(grep "/lib$name[-.][^/]*$" "$bin/libraries")"
     done

@@ -47,26 +47,22 @@ const STEPS: &[Step] = &[
     Script("boot", BOOTED),
     Page("create the project", &[]),
     Page("write the first program", &[]),
-    Page("a key", &["b\"hello\", version 1", "b\"hello\", version 2"]),
+    Page("a key", &["node 3 reads Some(2)"]),
     Page("write the job", &[]),
     Page("write the second program", &[]),
-    Page("the job moves", &["by node1", "node 1 is dead", "by node2"]),
+    Page("the job moves", &["tick 1 by", "is dead", "another node counts"]),
     Page("write the service", &[]),
     Page("build", &[VERSION]),
     PageTwice("certificates and configuration"),
-    Page("start three hosts", &["survives 1 more", VERSION, "with token"]),
-    Script("a command over TCP", "rivven-node kv get ticks --carrier tcp"),
-    Page("kill a node", &["with token", "DEGRADED", "exit code 1"]),
+    Page("start three hosts", &["survives 1 more", VERSION, "\"count\":"]),
+    Script("a command over TCP", "ticker kv get ticks --carrier tcp"),
+    Page("kill a node", &["\"count\":", "DEGRADED", "exit code 1"]),
     Page("bring it back", &["survives 1 more"]),
-    Page("stop", &["ticker has stopped"]),
+    Page("stop", &["node stopped"]),
     Script("each tick is counted once", COUNTED_ONCE),
-    Page("add the crate of states", &[]),
+    Page("make room for an example", &[]),
     Page("write the bank", &[]),
-    Page(
-        "the bank pays twice",
-        &["bob has 30", "command 2 paid: true", "bob has 60"],
-    ),
-    Page("test the bank", &["test replicas_agree ... ok"]),
+    Page("each deposit counts", &["ann has 30", "ann has 60", "ann has 90"]),
 ];
 /// State of the hosts, for failure reports.
 const REPORT: &str = "tail logs/*; for id in 1 2 3; do ssh node$id tail ticker/log || true; done";
@@ -114,17 +110,10 @@ fn scripts(page: &str) -> Result<Vec<String>> {
     Ok(scripts)
 }
 
-/// Files of the libraries and macros that `rivven-node` and the bank are built with.
+/// Files of the libraries and macros that `rivven-node` is built with.
 fn libraries(root: &Path) -> Result<Vec<PathBuf>> {
     let mut cargo = Command::new("cargo");
-    cargo.args([
-        "build",
-        "--bin",
-        "rivven-node",
-        "--example",
-        "bank",
-        "--message-format=json",
-    ]);
+    cargo.args(["build", "--bin", "rivven-node", "--message-format=json"]);
     let output = cargo.current_dir(root).output()?;
     ensure!(output.status.success(), "{cargo:?} failed");
     let mut files = Vec::new();
