@@ -46,7 +46,8 @@ impl<T: Serialize + DeserializeOwned> Storable for [T] {
 /// `value-not-encodable` if the type could not read the value again.
 pub fn encode<T: Storable + ?Sized>(key: &str, value: &T) -> Result<Bytes, Explanation> {
     let json = write(key, value)?;
-    check(key, value, &json)?;
+    check_finite(key, value)?;
+    check_readable::<T>(key, &json)?;
     Ok(json)
 }
 
@@ -97,10 +98,11 @@ impl Document {
     ) -> Result<bool, Explanation> {
         let new = write(key, value)?;
         // Precedes the comparison, because `Some(f64::NAN)` is written like `None`.
-        check(key, value, &new)?;
+        check_finite(key, value)?;
         if new == self.known {
             return Ok(false);
         }
+        check_readable::<T>(key, &new)?;
         let stored = match self.stored == self.known {
             true => new.clone(),
             false => merge::merge(&self.stored, &self.known, &new, rewrite::<T>)
@@ -144,14 +146,17 @@ fn rewrite<T: Serialize + DeserializeOwned>(json: &[u8]) -> Option<Vec<u8>> {
     serde_json::to_vec(&read::<T>(json).ok()?).ok()
 }
 
-/// Checks that `json`, which was written from `value`, can be read again.
-fn check<T: Storable + ?Sized>(key: &str, value: &T, json: &[u8]) -> Result<(), Explanation> {
-    let refuse = |cause: &dyn fmt::Display| not_encodable(key, type_name::<T>(), cause);
-    value.serialize(finite::Finite).map_err(|error| refuse(&error))?;
-    match read::<T::Owned>(json) {
-        Ok(_) => Ok(()),
-        Err(error) => Err(refuse(&format_args!("its JSON cannot be read again: {error}"))),
-    }
+fn check_finite<T: Serialize + ?Sized>(key: &str, value: &T) -> Result<(), Explanation> {
+    let checked = value.serialize(finite::Finite);
+    checked.map_err(|error| not_encodable(key, type_name::<T>(), &error))
+}
+
+/// Checks that `json`, which a `T` has written, can be read again.
+fn check_readable<T: Storable + ?Sized>(key: &str, json: &[u8]) -> Result<(), Explanation> {
+    read::<T::Owned>(json).map(drop).map_err(|error| {
+        let cause = format_args!("its JSON cannot be read again: {error}");
+        not_encodable(key, type_name::<T>(), &cause)
+    })
 }
 
 fn not_decodable(key: &str, type_name: &str, cause: &dyn fmt::Display) -> Explanation {
