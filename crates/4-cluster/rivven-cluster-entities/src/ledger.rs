@@ -261,7 +261,7 @@ impl<W> Ledger<W> {
 
     /// Returns the memory of copies that were dropped.
     pub(crate) fn shrink(&mut self) {
-        if self.records.len() < self.records.capacity() / 8 {
+        if 8 * self.records.len() < self.records.capacity() {
             self.records.shrink_to_fit();
         }
     }

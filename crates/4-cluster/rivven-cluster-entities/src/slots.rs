@@ -176,7 +176,7 @@ impl Slots {
                 false => drop(self.touch(&key, now)),
             }
         }
-        if self.entries.len() < self.entries.capacity() / 8 {
+        if 8 * self.entries.len() < self.entries.capacity() {
             self.entries.shrink_to_fit();
         }
         evicted
