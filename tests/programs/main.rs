@@ -9,3 +9,5 @@ mod limits;
 mod locks;
 mod shards;
 mod singletons;
+
+rivven_sim::seeded_entropy!();

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rivven_types::Explanation;
-use serde_json_lenient::value::RawValue;
+use serde_json::value::RawValue;
 
 use super::declaration::Entity;
 use crate::typed::json::{self, Document};
@@ -41,8 +41,8 @@ fn completed<E: Entity>(key: &str, stored: &[u8]) -> Option<Bytes> {
 
 /// Adds the members of `default` to `stored` that it needs to be readable. `None` if these do not help.
 fn complete(stored: &[u8], default: &[u8], is_readable: &dyn Fn(&RawValue) -> bool) -> Option<Bytes> {
-    let stored: &RawValue = serde_json_lenient::from_slice(stored).ok()?;
-    let default: &RawValue = serde_json_lenient::from_slice(default).ok()?;
+    let stored: &RawValue = serde_json::from_slice(stored).ok()?;
+    let default: &RawValue = serde_json::from_slice(default).ok()?;
     let mut is_added = Vec::new();
     let mut best = fill(stored, default, &mut || {
         is_added.push(true);
@@ -66,7 +66,7 @@ fn complete(stored: &[u8], default: &[u8], is_readable: &dyn Fn(&RawValue) -> bo
 
 /// Copy of `stored` with members of `default` that it lacks, at any depth of objects. `adds` decides on each in turn.
 fn fill(stored: &RawValue, default: &RawValue, adds: &mut dyn FnMut() -> bool) -> Option<Box<RawValue>> {
-    let members_of = |value: &RawValue| serde_json_lenient::from_str::<Members>(value.get()).ok();
+    let members_of = |value: &RawValue| serde_json::from_str::<Members>(value.get()).ok();
     let Some((mut members, defaults)) = members_of(stored).zip(members_of(default)) else {
         return Some(stored.to_owned());
     };
@@ -79,7 +79,7 @@ fn fill(stored: &RawValue, default: &RawValue, adds: &mut dyn FnMut() -> bool) -
             None => {}
         }
     }
-    serde_json_lenient::value::to_raw_value(&members).ok()
+    serde_json::value::to_raw_value(&members).ok()
 }
 
 #[cfg(test)]

@@ -1,7 +1,4 @@
 //! The JSON of stored values, which keeps the fields that this release of the program does not know.
-//!
-//! `serde_json` writes the JSON, and its fork `serde_json_lenient` reads it, with all leniency turned off. `serde_json`
-//! reads floats exactly only with a feature that would change the whole program of the user.
 
 mod align;
 mod finite;
@@ -56,7 +53,7 @@ pub fn encode<T: Storable + ?Sized>(key: &str, value: &T) -> Result<Bytes, Expla
 /// # Errors
 /// `value-not-decodable`.
 pub fn decode<T: DeserializeOwned>(key: &str, json: &[u8]) -> Result<T, Explanation> {
-    read(json).map_err(|error| not_decodable(key, type_name::<T>(), &error))
+    serde_json::from_slice(json).map_err(|error| not_decodable(key, type_name::<T>(), &error))
 }
 
 /// Stored JSON of a value, which keeps its unknown fields when the value changes. Cheap to clone.
@@ -124,15 +121,6 @@ impl Document {
     }
 }
 
-fn read<T: DeserializeOwned>(json: &[u8]) -> serde_json_lenient::Result<T> {
-    let mut reader = serde_json_lenient::Deserializer::from_slice(json);
-    reader.set_allow_comments(false);
-    reader.set_ignore_trailing_commas(false);
-    let value = T::deserialize(&mut reader)?;
-    reader.end()?;
-    Ok(value)
-}
-
 fn write<T: Serialize + ?Sized>(key: &str, value: &T) -> Result<Bytes, Explanation> {
     match serde_json::to_vec(value) {
         // The store may keep these very bytes, so they get no spare capacity.
@@ -143,7 +131,7 @@ fn write<T: Serialize + ?Sized>(key: &str, value: &T) -> Result<Bytes, Explanati
 
 /// Reads `json` as a `T`, and writes it again.
 fn rewrite<T: Serialize + DeserializeOwned>(json: &[u8]) -> Option<Vec<u8>> {
-    serde_json::to_vec(&read::<T>(json).ok()?).ok()
+    serde_json::to_vec(&serde_json::from_slice::<T>(json).ok()?).ok()
 }
 
 fn check_finite<T: Serialize + ?Sized>(key: &str, value: &T) -> Result<(), Explanation> {
@@ -153,10 +141,12 @@ fn check_finite<T: Serialize + ?Sized>(key: &str, value: &T) -> Result<(), Expla
 
 /// Checks that `json`, which a `T` has written, can be read again.
 fn check_readable<T: Storable + ?Sized>(key: &str, json: &[u8]) -> Result<(), Explanation> {
-    read::<T::Owned>(json).map(drop).map_err(|error| {
-        let cause = format_args!("its JSON cannot be read again: {error}");
-        not_encodable(key, type_name::<T>(), &cause)
-    })
+    serde_json::from_slice::<T::Owned>(json)
+        .map(drop)
+        .map_err(|error| {
+            let cause = format_args!("its JSON cannot be read again: {error}");
+            not_encodable(key, type_name::<T>(), &cause)
+        })
 }
 
 fn not_decodable(key: &str, type_name: &str, cause: &dyn fmt::Display) -> Explanation {

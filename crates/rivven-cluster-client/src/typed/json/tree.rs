@@ -5,7 +5,7 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher as _},
 };
 
-use serde_json_lenient::{from_slice, from_str, value::RawValue};
+use serde_json::{from_slice, from_str, value::RawValue};
 
 /// Depth from which values are not taken apart. No type reads deeper, but unknown fields may be.
 const MAX_DEPTH: usize = 128;
