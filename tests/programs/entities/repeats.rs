@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use rivven_cluster::{Client, Consistency, Entity as _, calls::Requester, transport::CallCtx};
+use rivven_cluster::{Client, Consistency, Entity as _, calls::Requester, offline, transport::CallCtx};
 use rivven_cluster_client::{
     calls::{Addressee, CallSpec, decode_answer, encode_request},
     entity::wire::{self, CallId, Head, Reply},
 };
-use rivven_sim::{Fault, Faults, run};
+use rivven_sim::{Fault, Faults, Volume, run};
 use tokio::time::{Instant, sleep};
 
 use super::{Count, Counter, SECOND, code, count, owner, start, total};
@@ -87,6 +87,35 @@ fn a_late_attempt_changes_nothing_after_a_delete_a_kill_or_any_time() {
         assert_eq!(deliver(&client, repeat(first), &Count::One).await, None);
         assert_eq!(deliver(&client, first, &Count::One).await, None);
         assert!(counter.get().await.unwrap().is_none());
+    });
+}
+
+#[test]
+fn after_a_recovery_a_repeat_applies_only_if_its_first_attempt_was_lost() {
+    run(0, async |world| {
+        let hosts = start(&world, 3).await;
+        let client = world.client().await;
+        let counter = client.entity::<Counter>("a").with_timeout(120 * SECOND);
+        let kept = new_call(&client, 1).await;
+        assert_eq!(deliver(&client, kept, &Count::One).await, Some(1));
+        sleep(SECOND).await;
+        let survivor = &hosts[2];
+        survivor.kill().await;
+        counter.call(&Count::Nothing).await.unwrap();
+        let lost = new_call(&client, 2).await;
+        assert_eq!(deliver(&client, lost, &Count::One).await, Some(2));
+
+        for host in &hosts {
+            host.kill().await;
+        }
+        let recovered = survivor.offline(Volume::DataDir, |dir| async move { offline::recover(&dir).await });
+        Box::pin(recovered).await.unwrap();
+        world.end_history();
+        survivor.boot().await;
+        assert_eq!(counter.call(&Count::Nothing).await.unwrap(), 1);
+        for (head, total) in [(kept, 1), (lost, 2), (lost, 2)] {
+            assert_eq!(deliver(&client, repeat(head), &Count::One).await, Some(total));
+        }
     });
 }
 
