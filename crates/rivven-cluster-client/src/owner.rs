@@ -109,10 +109,18 @@ impl Requester {
 
     /// Shards whose handlers wait for a call that is made now. Empty in a client.
     pub(crate) fn calling_shards(&self) -> Vec<ShardId> {
+        if let Some(shards) = &self.shards {
+            return shards.to_vec();
+        }
         let shards = self
             .node_id()
             .and_then(|_| CALLING_SHARDS.try_with(Vec::clone).ok());
         shards.unwrap_or_default()
+    }
+
+    /// Makes the calls of this requester name the shards that wait for the running handler, also from other tasks.
+    pub(crate) fn keep_calling_shards(&mut self) {
+        self.shards = CALLING_SHARDS.try_with(|shards| shards.as_slice().into()).ok();
     }
 
     /// Waits for the shards `set`, and calls the owner of `key` with `send`, which gets the number of its shard.

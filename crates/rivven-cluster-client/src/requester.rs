@@ -46,6 +46,8 @@ pub struct Requester {
     side: Arc<Side>,
     /// Chain of the handler that has made this requester. It stays with the requester in other tasks.
     chain: Option<CallChain>,
+    /// Ids of the sets and numbers of the shards that wait for that handler.
+    pub(crate) shards: Option<Arc<[(TopicId, u32)]>>,
 }
 
 #[derive(Debug)]
@@ -76,7 +78,11 @@ impl NodeRequester {
 impl Requester {
     fn new(side: Side) -> Self {
         let side = Arc::new(side);
-        Self { side, chain: None }
+        Self {
+            side,
+            chain: None,
+            shards: None,
+        }
     }
 
     /// Makes the typed calls of this requester part of the chain of the running handler.

@@ -170,7 +170,8 @@ impl Call for Relay {
 async fn relay(_: Arc<()>, Relay(mut sets): Relay, cx: Context) -> Result<()> {
     sleep(SECOND).await;
     if let Some(set) = sets.pop() {
-        cx.owner(set, "key").call(&Relay(sets)).await?;
+        // The context names the waiting shards in any task.
+        tokio::spawn(async move { cx.owner(set, "key").call(&Relay(sets)).await }).await??;
     }
     Ok(())
 }

@@ -72,7 +72,7 @@ impl<D: Send + Sync + 'static> Shards<D> {
                 let (owner, handler) = &*served;
                 let number = rivven_hashring::key_partition(cx.id().as_bytes(), owner.status.count);
                 owner
-                    .call_shard(number, call, |data| handler(data, request, cx))
+                    .call_shard(number, call, |data| handler(data, request, cx.in_current_shard()))
                     .await?
             };
             answer.boxed()

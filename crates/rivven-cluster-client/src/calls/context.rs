@@ -30,6 +30,14 @@ impl Context {
         }
     }
 
+    /// Same context, for a handler that runs in a shard now.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_current_shard(mut self) -> Self {
+        self.requester.keep_calling_shards();
+        self
+    }
+
     /// Sender of the call, with its role and its rights. `caller().rights.name()` is the name of a client.
     #[must_use]
     pub const fn caller(&self) -> &Caller {
