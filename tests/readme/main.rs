@@ -48,7 +48,13 @@ fn settings(page: &str, title: &str) -> Vec<(String, String)> {
 #[test]
 fn the_programs_shown_are_the_compiled_ones() {
     for (page, sources) in [
-        ("README.md", &["crates/rivven-cluster/examples/hello.rs"][..]),
+        (
+            "README.md",
+            &[
+                "crates/rivven-cluster/examples/hello.rs",
+                "crates/rivven-node/examples/service.rs",
+            ][..],
+        ),
         ("docs/singletons.md", &["tests/programs/singletons/manual.rs"]),
         ("docs/shards.md", &["crates/rivven-cluster/examples/carts.rs"]),
         (
@@ -115,18 +121,6 @@ fn the_programs_shown_are_the_compiled_ones() {
                 .collect();
             assert_eq!(shown.trim(), program.join("\n").trim(), "{source}");
         }
-    }
-}
-
-#[test]
-fn the_state_of_the_readme_is_an_excerpt_of_a_compiled_program() {
-    let unindented = |code: &str| code.lines().map(str::trim).collect::<Vec<_>>().join("\n");
-    // The README of that crate is compiled as a doctest.
-    let program = blocks("crates/rivven-state/README.md", "rust,no_run").concat();
-    let excerpts = blocks("README.md", "rust,no_run");
-    assert!(!excerpts.is_empty());
-    for excerpt in excerpts {
-        assert!(unindented(&program).contains(&unindented(&excerpt)), "{excerpt}");
     }
 }
 
