@@ -51,6 +51,7 @@ const WITHOUT_ONE_GRANT: &[&str] = &[
     "raft.stay",
     "cluster.leaders",
     "cluster.follow-leaders",
+    "cluster.entity-mark",
     "cluster.founding",
     "state.locate",
     // These continue a call that was checked.

@@ -147,6 +147,26 @@ fn a_call_whose_answer_is_lost_is_repeated_while_its_receipt_lasts() {
 }
 
 #[test]
+fn the_first_call_of_a_client_outlasts_an_owner_that_never_answers() {
+    run(0, async |world| {
+        let hosts = start(&world, 3).await;
+        let node = hosts[0].cluster().unwrap();
+        count(&node, "a", Count::One).await.unwrap();
+        // The shard now has a horizon.
+        sleep(70 * SECOND).await;
+        let counter = world
+            .client()
+            .await
+            .entity::<Counter>("a")
+            .with_timeout(60 * SECOND);
+        let former = owner(&hosts, "a");
+        former.pause();
+        assert_eq!(counter.call(&Count::One).await.unwrap(), 2);
+        former.resume();
+    });
+}
+
+#[test]
 fn an_owner_that_was_suspended_in_a_handler_stores_nothing() {
     run(0, async |world| {
         let hosts = start(&world, 3).await;

@@ -32,12 +32,16 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use rivven_cluster_client::{Entity, Requester, calls::Addressee, entity::wire};
+use rivven_cluster_client::{
+    Consistency, Entity, Requester,
+    calls::Addressee,
+    entity::wire::{self, AskMark},
+};
 use rivven_cluster_partitions::duty::DutySource;
-use rivven_cluster_runtime::StartError;
+use rivven_cluster_runtime::{StartError, raft_handle::RaftHandle};
 use rivven_cluster_shards::ShardHost;
 use rivven_transport::Router;
-use rivven_types::internal::lock;
+use rivven_types::{Explain as _, internal::lock};
 
 pub use self::program::Entities;
 use self::{
@@ -66,6 +70,12 @@ impl EntityHosts {
         router.register::<AskWait, _, _>(move |_, call| {
             let host = lock(&asked).get(&*call.name).and_then(Weak::upgrade);
             ready(Ok(host.and_then(|host| host.wait_of(&call))))
+        });
+        router.serve(AskMark, &node.raft, |raft, ()| async move {
+            let read = raft.read(Consistency::Stale, RaftHandle::DEFAULT_TIMEOUT, |state| {
+                state.kv.revision()
+            });
+            Ok(read.await.map_err(|error| error.explain())?.value)
         });
         let node = Arc::clone(node);
         Self { node, hosts }

@@ -11,7 +11,7 @@ use super::{
     declaration::{Entity, Handle},
     handling::Handling,
     state,
-    wire::{self, CallId, Head, Reply},
+    wire::{self, AskMark, CallId, Head, Reply},
 };
 use crate::{
     calls::{self, Addressee, Call, CallSpec},
@@ -22,6 +22,9 @@ use crate::{
     retry::Retry,
     typed::{Key, KeyWatch},
 };
+
+/// Longest time that a call waits for a mark, and never more than half of its own.
+const MARK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Most times that an attempt is sent again with a newer mark. Once is enough, unless the owner drops receipts very fast.
 const MAX_RENEWALS: usize = 16;
@@ -148,9 +151,11 @@ impl Address {
         Box::pin(async move {
             wire::check_id(self.name, &self.id)?;
             let nested = Handling::begin_nested(self.name, &self.id, spec.name);
-            let head = nested
-                .as_ref()
-                .map_or_else(|| self.new_head(), |nested| nested.head);
+            let ctx = CallCtx::timeout(self.timeout);
+            let head = match &nested {
+                Some(nested) => nested.head,
+                None => self.new_head().await,
+            };
             let sending = Sending {
                 address: self,
                 // A repeat needs another header, so the transport must make none.
@@ -159,12 +164,10 @@ impl Address {
                     ..spec
                 },
                 request,
-                ctx: CallCtx::timeout(self.timeout),
+                ctx,
                 head: Mutex::new(head),
             };
-            let mut retry = Retry::until(sending.ctx.deadline)
-                .idempotent()
-                .only_after_unknown();
+            let mut retry = Retry::until(ctx.deadline).idempotent().only_after_unknown();
             match self.requester.retry(&mut retry, || sending.attempt()).await {
                 Ok(Some(answer)) => Ok(answer),
                 Ok(None) => {
@@ -182,14 +185,28 @@ impl Address {
         })
     }
 
-    fn new_head(&self) -> Head {
+    async fn new_head(&self) -> Head {
         let numbers = self.kv.call_numbers();
+        let mark = match numbers.recent_mark() {
+            Some(mark) => mark,
+            None => Box::pin(self.ask_mark()).await,
+        };
         Head {
             id: CallId(numbers.next_id()),
-            mark: numbers.mark(),
+            mark,
             is_repeat: false,
             is_nested: false,
         }
+    }
+
+    /// Asks any node for a mark. The owner would name one too, but an attempt that it never answers keeps its old mark.
+    async fn ask_mark(&self) -> u64 {
+        let ctx = CallCtx::timeout(MARK_TIMEOUT.min(self.timeout / 2));
+        let asked = self.requester.call_any::<AskMark>(&(), ctx).await;
+        // Any mark that is too low is safe.
+        asked
+            .inspect(|mark| self.kv.call_numbers().observe(*mark))
+            .unwrap_or(0)
     }
 }
 

@@ -14,6 +14,15 @@ use crate::typed::json::{self, Document};
 
 type Members = BTreeMap<String, Box<RawValue>>;
 
+/// Meaning of two objects that each have one member, of different names.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Singles {
+    /// Variants of an enum, which a second member would make unreadable.
+    Variants,
+    /// A struct whose only field was replaced.
+    Fields,
+}
+
 /// Entity that is stored in `key`, or a new one, with the document that keeps its unknown fields.
 ///
 /// # Errors
@@ -36,15 +45,21 @@ pub(super) fn decode<E: Entity>(key: &str, stored: &[u8]) -> Result<E, Explanati
 fn completed<E: Entity>(key: &str, stored: &[u8]) -> Option<Bytes> {
     let default = Document::new(key, &E::default()).ok()?;
     let is_readable = |json: &RawValue| json::decode::<E>(key, json.get().as_bytes()).is_ok();
-    complete(stored, default.json(), &is_readable)
+    let complete = |singles| complete(stored, default.json(), singles, &is_readable);
+    complete(Singles::Variants).or_else(|| complete(Singles::Fields))
 }
 
 /// Adds the members of `default` to `stored` that it needs to be readable. `None` if these do not help.
-fn complete(stored: &[u8], default: &[u8], is_readable: &dyn Fn(&RawValue) -> bool) -> Option<Bytes> {
+fn complete(
+    stored: &[u8],
+    default: &[u8],
+    singles: Singles,
+    is_readable: &dyn Fn(&RawValue) -> bool,
+) -> Option<Bytes> {
     let stored: &RawValue = serde_json::from_slice(stored).ok()?;
     let default: &RawValue = serde_json::from_slice(default).ok()?;
     let mut is_added = Vec::new();
-    let mut best = fill(stored, default, &mut || {
+    let mut best = fill(stored, default, singles, &mut || {
         is_added.push(true);
         true
     })?;
@@ -55,7 +70,7 @@ fn complete(stored: &[u8], default: &[u8], is_readable: &dyn Fn(&RawValue) -> bo
         let mut without = is_added.clone();
         *without.get_mut(candidate)? = false;
         let mut choices = without.iter().copied();
-        let smaller = fill(stored, default, &mut || choices.next() == Some(true))?;
+        let smaller = fill(stored, default, singles, &mut || choices.next() == Some(true))?;
         if is_readable(&smaller) {
             best = smaller;
             is_added = without;
@@ -65,17 +80,21 @@ fn complete(stored: &[u8], default: &[u8], is_readable: &dyn Fn(&RawValue) -> bo
 }
 
 /// Copy of `stored` with members of `default` that it lacks, at any depth of objects. `adds` decides on each in turn.
-fn fill(stored: &RawValue, default: &RawValue, adds: &mut dyn FnMut() -> bool) -> Option<Box<RawValue>> {
+fn fill(
+    stored: &RawValue,
+    default: &RawValue,
+    singles: Singles,
+    adds: &mut dyn FnMut() -> bool,
+) -> Option<Box<RawValue>> {
     let members_of = |value: &RawValue| serde_json::from_str::<Members>(value.get()).ok();
     let Some((mut members, defaults)) = members_of(stored).zip(members_of(default)) else {
         return Some(stored.to_owned());
     };
-    // Two variants of an enum look like this, and a second member would make it unreadable.
-    let has_one_member = members.len() == 1 && defaults.len() == 1;
+    let is_enum = singles == Singles::Variants && members.len() == 1 && defaults.len() == 1;
     for (name, default) in defaults {
         match members.get_mut(&name) {
-            Some(member) => *member = fill(member, &default, adds)?,
-            None if !has_one_member && adds() => drop(members.insert(name, default)),
+            Some(member) => *member = fill(member, &default, singles, adds)?,
+            None if !is_enum && adds() => drop(members.insert(name, default)),
             None => {}
         }
     }
@@ -148,6 +167,20 @@ mod tests {
         document.set("key", &room).unwrap();
         let written = str::from_utf8(document.json()).unwrap();
         assert!(written.contains(r#""later":true"#), "{written}");
+    }
+
+    #[test]
+    fn the_only_field_of_a_struct_can_be_replaced() {
+        #[derive(Default, Serialize, Deserialize)]
+        struct Tally {
+            total: u64,
+        }
+
+        impl Entity for Tally {
+            const NAME: &'static str = "tallies";
+        }
+
+        assert_eq!(decode::<Tally>("key", br#"{"count":7}"#).unwrap().total, 0);
     }
 
     #[test]

@@ -2,6 +2,11 @@
 
 use bytes::Bytes;
 use rivven_kv::MAX_KEY_BYTES;
+use rivven_transport::{
+    admission::{Cost, Declaration},
+    identity::Roles,
+    methods,
+};
 use rivven_types::{Explanation, codes, internal::encoding};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -15,6 +20,15 @@ const STATES: &str = "rivven/entities/";
 
 /// More bytes than any header has.
 const HEADER_BYTES: usize = 32;
+
+methods! {
+    /// Asks a node for the revision that it has applied, as the mark of a call.
+    pub AskMark = 0x0261, "cluster.entity-mark", Client, 0 => 16, () => u64, Roles::ANY, {
+        const IS_IDEMPOTENT: bool = true;
+        const HAS_FALLBACK: bool = true;
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
+    };
+}
 
 /// Id that all attempts of one call share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

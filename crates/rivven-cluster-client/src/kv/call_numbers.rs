@@ -2,15 +2,25 @@
 
 use std::{
     hash::{BuildHasher as _, Hasher as _, RandomState},
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
 };
+
+use rivven_types::internal::lock;
+use tokio::time::Instant;
+
+/// Age up to which a mark is used. A repeat is recognised only while the owner has all receipts since the mark.
+const MARK_AGE: Duration = Duration::from_secs(2);
 
 /// Numbers of one node or client. They belong to its keys, because a revision means nothing in another cluster.
 #[derive(Debug)]
 pub(crate) struct CallNumbers {
     origin: u64,
     calls: AtomicU64,
-    mark: AtomicU64,
+    mark: Mutex<Option<(u64, Instant)>>,
 }
 
 impl Default for CallNumbers {
@@ -18,7 +28,7 @@ impl Default for CallNumbers {
         Self {
             origin: RandomState::new().build_hasher().finish(),
             calls: AtomicU64::new(0),
-            mark: AtomicU64::new(0),
+            mark: Mutex::default(),
         }
     }
 }
@@ -30,13 +40,15 @@ impl CallNumbers {
         (u128::from(self.origin) << 64 | u128::from(number)).to_le_bytes()
     }
 
-    /// Notes that the cluster has reached `revision`.
+    /// Notes that the cluster has reached `revision`. The last one counts, because the highest would stay wrong after a
+    /// rollback of all disks.
     pub(crate) fn observe(&self, revision: u64) {
-        self.mark.store(revision, Ordering::Relaxed);
+        *lock(&self.mark) = Some((revision, Instant::now()));
     }
 
-    /// Revision that an owner has named last. The highest one would stay wrong after a rollback of all disks.
-    pub(crate) fn mark(&self) -> u64 {
-        self.mark.load(Ordering::Relaxed)
+    /// Revision that a node has named within [`MARK_AGE`].
+    pub(crate) fn recent_mark(&self) -> Option<u64> {
+        let (revision, heard) = (*lock(&self.mark))?;
+        (heard.elapsed() < MARK_AGE).then_some(revision)
     }
 }

@@ -200,7 +200,8 @@ impl Visit<'_> {
             let _turn = is_backlog_full.then_some(turn);
             match written.await {
                 Ok(Ok(mark)) => return Ok(reply(Some(ended.result), mark)),
-                Ok(Err(error)) => return Err(error),
+                // The store would refuse a repeat too, so this counts as the handler's error.
+                Ok(Err(error)) => return Ok(Err(error)),
                 Err(_) => self.head.is_repeat = true,
             }
         }

@@ -27,7 +27,7 @@ enum Attempt {
     /// Nothing was written, because these claims have ended, or these keys were changed by others.
     Outdated(BTreeSet<Fence>, BTreeSet<Arc<str>>),
     /// Nothing was written, and a later attempt may succeed.
-    Postponed(Error),
+    Postponed,
     /// Nothing was written, and a later attempt would fail too.
     Refused(Error),
     Unknown,
@@ -59,8 +59,10 @@ impl Host {
             match self.attempt(number, &items).await {
                 Attempt::Done(revision, page) => return self.commit(items, revision, page),
                 Attempt::Refused(error) => return self.fail(items, &error),
-                Attempt::Postponed(error) if Instant::now() >= deadline => return self.fail(items, &error),
-                Attempt::Postponed(_) => sleep(RETRY_PAUSE).await,
+                Attempt::Postponed if Instant::now() >= deadline => {
+                    return self.discard(BTreeSet::new(), items);
+                }
+                Attempt::Postponed => sleep(RETRY_PAUSE).await,
                 Attempt::Unknown => return self.discard(fences_of(&items), items),
                 Attempt::Outdated(fences, _) if Instant::now() >= deadline => {
                     return self.discard(fences, items);
@@ -83,7 +85,7 @@ impl Host {
                     Attempt::Done(revision, None)
                 }
                 Ok((_, fences, keys)) => Attempt::Outdated(fences, keys),
-                Err(error) => Attempt::Postponed(error),
+                Err(_) => Attempt::Postponed,
             };
         }
         let page = match self.page(number, items) {
@@ -97,11 +99,11 @@ impl Host {
             }
             Ok(_) => match self.compare(items).await {
                 Ok((_, fences, keys)) => Attempt::Outdated(fences, keys),
-                Err(error) => Attempt::Postponed(error),
+                Err(_) => Attempt::Postponed,
             },
             Err(error) if error.outcome() == Outcome::Unknown => Attempt::Unknown,
             Err(error @ WriteError::Refused(_)) => Attempt::Refused(error.into()),
-            Err(error) => Attempt::Postponed(error.into()),
+            Err(_) => Attempt::Postponed,
         }
     }
 
