@@ -57,26 +57,44 @@ const ROOMS: [&str; 4] = ["lobby", "kitchen", "garden", "attic"];
 const LINES: u64 = 6;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// `Say` of a client of release 1.
-#[derive(Serialize, Deserialize)]
-struct OldSay {
-    author: String,
-    text: String,
-}
+/// Types of a client that was built with release 1.
+mod release_1 {
+    use super::{Call, Context, Deserialize, Entity, Handle, Result, Serialize};
 
-impl Call for OldSay {
-    const NAME: &str = "rooms.say";
-    type Answer = u64;
+    #[derive(Default, Serialize, Deserialize)]
+    pub(crate) struct Room {}
+
+    impl Entity for Room {
+        const NAME: &str = "rooms";
+    }
+
+    #[derive(Serialize, Deserialize)]
+    pub(crate) struct Say {
+        pub(crate) author: String,
+        pub(crate) text: String,
+    }
+
+    impl Call for Say {
+        const NAME: &str = "rooms.say";
+        type Answer = u64;
+    }
+
+    impl Handle<Say> for Room {
+        async fn handle(&mut self, _: Say, _: Context) -> Result<u64> {
+            Err("no node runs release 1 any more".into())
+        }
+    }
 }
 
 /// Ann, whose client has release 1, asks a question. Bob replies to it.
-async fn converse(client: &Client, room: &str) -> Result<()> {
-    let room = client.entity::<Room>(room).with_timeout(TIMEOUT);
-    let question = OldSay {
+async fn converse(client: &Client, name: &str) -> Result<()> {
+    let old_room = client.entity::<release_1::Room>(name).with_timeout(TIMEOUT);
+    let room = client.entity::<Room>(name).with_timeout(TIMEOUT);
+    let question = release_1::Say {
         author: "ann".into(),
         text: "still there?".into(),
     };
-    let asked = room.call(&question).await?;
+    let asked = old_room.call(&question).await?;
     let reply = Say {
         author: "bob".into(),
         text: "yes".into(),
