@@ -8,7 +8,9 @@
 //! the call is refused. So no call applies twice, whenever pages are dropped: time decides only how late a repeat still
 //! gets its answer.
 
+// The fuzzer includes this file by its path, which changes where a module is looked for.
 #[cfg(test)]
+#[path = "receipts/tests.rs"]
 mod tests;
 
 use std::{
