@@ -169,7 +169,7 @@ async fn a_peer_that_stops_the_stream_of_answers_loses_the_connection() {
     let head = Head {
         kind: Kind::Request {
             deadline_ms: 60_000,
-            fields: crate::quic::frame::RequestFields::default(),
+            fields: frame::RequestFields::default(),
             trace: None,
         },
         method: Echo::ID,
