@@ -3,7 +3,7 @@
 use proptest::{collection::vec, prelude::*, sample::select};
 
 use super::*;
-use crate::{PlanOptions, RebalanceCommand, Usage, plan};
+use crate::{PlanOptions, RebalanceCommand, Start, Usage, plan};
 
 /// Event that affects one node, the topic, the rebalance, or nothing.
 #[derive(Clone, Copy, Debug)]
