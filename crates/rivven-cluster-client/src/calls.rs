@@ -6,11 +6,11 @@
 //! | `target` | the caller's side: finds the node, and repeats |
 //! | `handler` | the node's side, and the errors of handlers |
 //! | `context` | what a handler knows of its call |
-//! | `bodies`, `cbor` | the encoding of requests and answers |
+//! | `bodies`, `codec` | the encoding of requests and answers |
 //! | `envelope` | the set and the key of a call to an owner |
 
 mod bodies;
-mod cbor;
+mod codec;
 mod context;
 mod declaration;
 mod envelope;

@@ -7,7 +7,7 @@ use rivven_transport::Rejection;
 use rivven_types::{Code, Explanation, codes};
 
 use super::{
-    cbor,
+    codec,
     declaration::{Call, CallSpec},
 };
 use crate::error::program::Error;
@@ -18,7 +18,7 @@ use crate::error::program::Error;
 /// It cannot be encoded, or exceeds its limit. Not done.
 pub fn encode_request<C: Call>(request: &C) -> Result<Vec<u8>, Error> {
     let spec = CallSpec::of::<C>();
-    let body = cbor::encode(request);
+    let body = codec::encode(request);
     let body = body.map_err(|error| {
         failure(
             codes::MALFORMED_REQUEST,
@@ -39,7 +39,7 @@ pub fn decode_request<C: Call>(body: &[u8]) -> Result<C, Rejection> {
     let spec = CallSpec::of::<C>();
     check_size(codes::REQUEST_TOO_LARGE, spec, "request", body)?;
     let what = "request does not fit the type of its handler";
-    cbor::decode(body).map_err(|error| failure(codes::MALFORMED_REQUEST, spec, what, &error).into())
+    codec::decode(body).map_err(|error| failure(codes::MALFORMED_REQUEST, spec, what, &error).into())
 }
 
 /// Encodes the answer of a handler.
@@ -48,7 +48,7 @@ pub fn decode_request<C: Call>(body: &[u8]) -> Result<C, Rejection> {
 /// It cannot be encoded, or exceeds its limit. The outcome is unknown.
 pub fn encode_answer<C: Call>(answer: &C::Answer) -> Result<Bytes, Rejection> {
     let spec = CallSpec::of::<C>();
-    let body = cbor::encode(answer);
+    let body = codec::encode(answer);
     let body = body.map_err(|error| {
         failure(
             codes::MALFORMED_RESPONSE,
@@ -68,7 +68,7 @@ pub fn encode_answer<C: Call>(answer: &C::Answer) -> Result<Bytes, Rejection> {
 pub fn decode_answer<C: Call>(body: &[u8]) -> Result<C::Answer, Error> {
     let spec = CallSpec::of::<C>();
     let what = "handler has run, but its answer does not fit the type of the caller";
-    cbor::decode(body).map_err(|error| failure(codes::MALFORMED_RESPONSE, spec, what, &error).into())
+    codec::decode(body).map_err(|error| failure(codes::MALFORMED_RESPONSE, spec, what, &error).into())
 }
 
 fn failure(code: Code, spec: CallSpec, what: &str, cause: &dyn Display) -> Explanation {

@@ -67,10 +67,10 @@ mod tests {
             set: "carts",
             key: "ann",
             from: vec![(TopicId(7), 3)],
-            request: b"\xa0",
+            request: b"\x80",
         };
         let body = envelope.encode().unwrap();
-        assert_eq!(body, &b"\x05carts\x03ann\x01\x07\x03\x01\xa0"[..]);
+        assert_eq!(body, &b"\x05carts\x03ann\x01\x07\x03\x01\x80"[..]);
         assert_eq!(Envelope::open(&body), Ok(envelope));
     }
 }

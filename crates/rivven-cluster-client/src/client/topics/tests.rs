@@ -9,7 +9,10 @@ use rivven_partition::{
 };
 use rivven_transport::Method as _;
 use rivven_types::{BootEpoch, InstanceId, NodeId};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 use super::{
     followed::Followed,

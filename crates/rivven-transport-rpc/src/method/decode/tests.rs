@@ -115,7 +115,7 @@ proptest! {
 
 /// Whether `value` is accepted as a `T`, when its shape comes with it.
 fn is_accepted_as<T: serde::de::DeserializeOwned>(value: impl Serialize) -> bool {
-    let bytes = rivven_types::internal::encoding::to_vec(&value).unwrap();
+    let bytes = encoding::to_vec(&value).unwrap();
     checked::<T>(&bytes, Some(shape_of(&value))).is_ok()
 }
 

@@ -108,7 +108,7 @@ impl Target for CallBody {
             is_repeat: true,
             is_nested: false,
         };
-        inputs.push(wire::join(&head, b"\xa0"));
+        inputs.push(wire::join(&head, b"\x80"));
         inputs
     }
 

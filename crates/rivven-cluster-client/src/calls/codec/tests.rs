@@ -1,8 +1,9 @@
+//! The behaviour of the library on which typed calls rely, and that `docs/calls.md` describes.
+
 use std::{collections::BTreeMap, fmt::Debug, net::IpAddr};
 
 use bytes::Bytes;
-use rivven_transport::decode::DecodeError;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::*;
@@ -53,14 +54,8 @@ enum New {
 /// See `docs/formats/wire.md`.
 #[test]
 fn golden_vector() {
-    let value = (
-        Charge { cents: -500 },
-        Some(None::<u8>),
-        Old::Open,
-        Old::Move(1, 2),
-        Ping,
-    );
-    let bytes = b"\x85\xa1\x65cents\x39\x01\xf3\xc6\xf6\x64Open\xc7\xa1\x64Move\x82\x01\x02\xa0";
+    let value = (Charge { cents: -500 }, None::<u8>, Old::Open, Old::Move(1, 2));
+    let bytes = b"\x94\x81\xa5cents\xd1\xfe\x0c\xc0\xa4Open\x81\xa4Move\x92\x01\x02";
     assert_eq!(encode(&value).unwrap(), bytes);
     assert_eq!(decode(bytes).ok(), Some(value));
 }
@@ -71,8 +66,7 @@ fn every_value_arrives_unchanged() {
     check_same((i8::MIN, i16::MIN, i32::MIN, i64::MIN, i128::MIN, i128::MAX));
     check_same([-1, i128::from(i64::MIN) - 1, -(1 << 64), -(1 << 64) - 1]);
     check_same((0.1_f32, 0.1_f64, f64::INFINITY, 'ä', String::from("text"), true));
-    check_same([None, Some(None), Some(Some(None)), Some(Some(Some(())))]);
-    check_same([None, Some(None), Some(Some(None)), Some(Some(Some(0)))]);
+    check_same([None, Some(0)]);
     check_same((
         Bytes::from("bytes"),
         vec![0_u8, 255],
@@ -80,7 +74,6 @@ fn every_value_arrives_unchanged() {
     ));
     check_same([New::Reset, New::Close { reason: None }, New::Open("door".into())]);
     check_same(json!({"none": null, "list": [null, [], {}, -1, 1.5]}));
-    check_same([None, Some(Value::Null)]);
 }
 
 #[test]
@@ -122,56 +115,54 @@ fn flattened_structs_and_tagged_enums_arrive_unchanged() {
 }
 
 #[test]
-fn a_struct_or_variant_can_gain_an_optional_field() {
-    let text = || Some(String::from("new"));
-    assert_eq!(read_as(Ping), Ok(Note::default()));
-    assert_eq!(read_as(Note { text: text() }), Ok(Ping));
-    assert_eq!(read_as(Old::Close), Ok(New::Close { reason: None }));
-    let closes = [New::Close { reason: text() }, New::Close { reason: None }];
-    assert_eq!(read_as(closes), Ok([Old::Close, Old::Close]));
+fn a_struct_can_gain_an_optional_field() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Empty {}
+    let text = Some(String::from("new"));
+    assert_eq!(read_as(Empty {}), Ok(Note::default()));
+    assert_eq!(
+        read_as([Note { text }, Note::default()]),
+        Ok([Empty {}, Empty {}])
+    );
+}
+
+/// The manual warns of each of these.
+#[test]
+fn a_few_values_change_their_meaning() {
+    assert_eq!(read_as(Some(None::<u8>)), Ok(None::<Option<u8>>));
+    assert_eq!(read_as(-1_i64), Ok(u128::MAX));
+    assert_eq!(read_as(0), Ok(Old::Open));
+    assert_eq!(read_as(0.1_f64), Ok(0.1_f32));
+    assert_eq!(read_as(Err::<Note, _>("sold out")), Ok(Note::default()));
 }
 
 #[test]
 fn a_value_that_fits_another_type_keeps_its_meaning() {
     assert_eq!(read_as(Charge { cents: 500_i64 }), Ok(Charge { cents: 500_u64 }));
     assert_eq!(
-        read_as(Charge { cents: 500_u128 }),
+        read_as(Charge { cents: 500_u64 }),
         Ok(Charge { cents: Some(500_i16) })
     );
 }
 
 #[test]
 fn a_value_of_an_incompatible_type_is_refused() {
-    let error = read_as::<Charge<Charge<u64>>>(Charge {
-        cents: Charge { cents: -5 },
-    });
-    assert_eq!(
-        error.unwrap_err(),
-        "field \"cents.cents\": expected u64, found the integer -5"
-    );
+    check_refused::<Charge<u64>>(Charge { cents: -5 });
+    check_refused::<Charge<u64>>(Err::<Charge<u64>, _>(5));
     check_refused::<u8>(256);
     check_refused::<i64>(u64::MAX);
-    check_refused::<i128>(u128::MAX);
-    check_refused::<u128>(i128::MIN);
     check_refused::<u64>(5.0);
-    check_refused::<f64>(5);
-    check_refused::<f32>(0.1_f64);
     check_refused::<bool>(1);
     check_refused::<u64>("5");
     check_refused::<u64>(None::<u64>);
-    check_refused::<String>(Bytes::from("text"));
-    check_refused::<Charge<u64>>((500,));
-    check_refused::<Charge<u64>>(BTreeMap::from([(0, 500)]));
     check_refused::<Charge<u64>>(Note::default());
     check_refused::<(u64,)>(Charge { cents: 500 });
     check_refused::<Vec<(u8, u8)>>([(1, 2, 3)]);
     check_refused::<(u8, u8)>((1,));
     check_refused::<Note>(None::<Note>);
-    check_refused::<Note>(Err::<Note, _>("sold out"));
     check_refused::<Ping>(Err::<Ping, _>("sold out"));
     check_refused::<()>(Err::<(), _>("sold out"));
     check_refused::<Old>(New::Reset);
-    check_refused::<Old>(0);
     check_refused::<Vec<Old>>([New::Open("Close".into())]);
     check_refused::<(New,)>((Old::Open, "door"));
 }
@@ -184,8 +175,8 @@ fn damaged_bytes_are_refused() {
         decode::<IgnoredAny>(&bytes[..length]).unwrap_err();
     }
     decode::<u8>(&[1, 2]).unwrap_err();
-    for head in [0x5b, 0x7b, 0x9b, 0xbb] {
-        let huge = [head, 0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, NULL];
+    for head in [0xc6, 0xdb, 0xdd, 0xdf] {
+        let huge = [head, 0xff, 0xff, 0xff, 0xff, 0xc0];
         decode::<Value>(&huge).unwrap_err();
         decode::<Vec<()>>(&huge).unwrap_err();
         decode::<IgnoredAny>(&huge).unwrap_err();
@@ -195,13 +186,30 @@ fn damaged_bytes_are_refused() {
 #[test]
 fn deep_nesting_is_refused_before_the_stack_overflows() {
     #[derive(Debug, Deserialize)]
-    struct Chain(#[expect(dead_code, reason = "only its decoding is tested")] Option<Box<Self>>);
-    let lists = vec![0x81; 100_000];
+    #[expect(dead_code, reason = "only its decoding is tested")]
+    enum Filter {
+        All,
+        Not(Box<Self>),
+    }
+    /// Like a large enum in unoptimised code, it takes much of the stack for each level.
+    #[derive(Debug)]
+    struct Heavy;
+    impl<'de> Deserialize<'de> for Heavy {
+        fn deserialize<D: serde::Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+            let frame = [0_u8; 16 << 10];
+            let inner = Vec::<Self>::deserialize(input);
+            std::hint::black_box(&frame);
+            inner.map(|_| Self)
+        }
+    }
+    let filter = |depth| [b"\x81\xa3Not".repeat(depth), b"\xa3All".to_vec()].concat();
+    decode::<Filter>(&filter(100)).unwrap();
     for error in [
-        decode::<Value>(&lists).unwrap_err(),
-        decode::<IgnoredAny>(&lists).unwrap_err(),
-        decode::<Chain>(&[0]).unwrap_err(),
+        decode::<Filter>(&filter(MAX_DEPTH + 1)).unwrap_err(),
+        decode::<Filter>(&filter(100_000)).unwrap_err(),
+        decode::<Value>(&vec![0x91; 100_000]).unwrap_err(),
+        decode::<Heavy>(&[0x91; 500]).unwrap_err(),
     ] {
-        assert_eq!(error.to_string(), DecodeError::TooDeep.to_string());
+        assert_eq!(error, DecodeError::TooDeep);
     }
 }
