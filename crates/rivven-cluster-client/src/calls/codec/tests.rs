@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, fmt::Debug, net::IpAddr};
 
 use bytes::Bytes;
-use serde::Deserialize;
+use rivven_transport::decode::MAX_DEPTH;
+use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Value, json};
 
 use super::*;
@@ -130,14 +131,13 @@ fn a_struct_can_gain_an_optional_field() {
 #[test]
 fn a_few_values_change_their_meaning() {
     assert_eq!(read_as(Some(None::<u8>)), Ok(None::<Option<u8>>));
-    assert_eq!(read_as(-1_i64), Ok(u128::MAX));
-    assert_eq!(read_as(0), Ok(Old::Open));
-    assert_eq!(read_as(0.1_f64), Ok(0.1_f32));
-    assert_eq!(read_as(Err::<Note, _>("sold out")), Ok(Note::default()));
+    assert_eq!(read_as(-1_i128), Ok(u128::MAX));
 }
 
 #[test]
 fn a_value_that_fits_another_type_keeps_its_meaning() {
+    assert_eq!(read_as((0, 5, 1_u64 << 63)), Ok((0.0, 5.0, 2_f64.powi(63))));
+    assert_eq!(read_as((0.5_f64, 5_u8)), Ok((0.5_f32, 5_u128)));
     assert_eq!(read_as(Charge { cents: 500_i64 }), Ok(Charge { cents: 500_u64 }));
     assert_eq!(
         read_as(Charge { cents: 500_u64 }),
@@ -147,7 +147,17 @@ fn a_value_that_fits_another_type_keeps_its_meaning() {
 
 #[test]
 fn a_value_of_an_incompatible_type_is_refused() {
-    check_refused::<Charge<u64>>(Charge { cents: -5 });
+    let error = read_as::<Charge<u64>>(Charge { cents: -5 }).unwrap_err();
+    assert!(error.starts_with("field \"cents\": "), "{error}");
+    check_refused::<u128>(-1_i64);
+    check_refused::<Old>(0);
+    check_refused::<Charge<u64>>((500,));
+    check_refused::<Charge<u64>>(BTreeMap::from([(0, 500)]));
+    check_refused::<f32>(0.1_f64);
+    check_refused::<f32>(-(1 << 24) - 1);
+    check_refused::<f64>((1_u64 << 53) + 1);
+    check_refused::<Note>(Err::<Note, _>("sold out"));
+    check_refused::<Note>(Ok::<_, ()>(Note::default()));
     check_refused::<Charge<u64>>(Err::<Charge<u64>, _>(5));
     check_refused::<u8>(256);
     check_refused::<i64>(u64::MAX);
@@ -174,7 +184,9 @@ fn damaged_bytes_are_refused() {
         decode::<Value>(&bytes[..length]).unwrap_err();
         decode::<IgnoredAny>(&bytes[..length]).unwrap_err();
     }
-    decode::<u8>(&[1, 2]).unwrap_err();
+    for trailing in [0xc3, 0xcd, 0x91, 0] {
+        decode::<u8>(&[1, trailing]).unwrap_err();
+    }
     for head in [0xc6, 0xdb, 0xdd, 0xdf] {
         let huge = [head, 0xff, 0xff, 0xff, 0xff, 0xc0];
         decode::<Value>(&huge).unwrap_err();
