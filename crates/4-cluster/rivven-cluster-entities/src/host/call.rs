@@ -27,7 +27,6 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use self::handler::Ended;
 use super::{Host, STORE_TIMEOUT, claim::Owned};
 use crate::{
     circles::{self, AskWait, Wait},
@@ -57,6 +56,21 @@ enum Step {
     /// Another attempt of the call has ended on this copy, and is not stored yet.
     Await(Latest),
     Reply(Option<Verdict>, u64),
+}
+
+/// Result of a handler, before it is stored.
+struct Ended {
+    change: Change,
+    result: Result<Bytes, Rejection>,
+}
+
+impl Ended {
+    fn failed(error: impl Into<Rejection>) -> Self {
+        Self {
+            change: Change::None,
+            result: Err(error.into()),
+        }
+    }
 }
 
 /// One attempt of a call, at the owner.

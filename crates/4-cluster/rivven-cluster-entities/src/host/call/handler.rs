@@ -10,7 +10,7 @@ use rivven_transport_rpc::panic_text;
 use rivven_types::{Explanation, codes};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Action, Visit};
+use super::{Action, Ended, Visit};
 use crate::{
     ledger::{Change, Latest, MAX_ANSWER_BYTES},
     program::Begin,
@@ -20,21 +20,6 @@ use crate::{
 
 /// Time that a handler gets even if its caller has less.
 const MIN_HANDLER_TIME: Duration = Duration::from_secs(10);
-
-/// Result of a handler, before it is stored.
-pub(super) struct Ended {
-    pub(super) change: Change,
-    pub(super) result: Result<Bytes, Rejection>,
-}
-
-impl Ended {
-    pub(super) fn failed(error: impl Into<Rejection>) -> Self {
-        Self {
-            change: Change::None,
-            result: Err(error.into()),
-        }
-    }
-}
 
 impl Visit<'_> {
     /// Runs the handler on `latest`. Afterwards `turn` has an instance only if that equals the result.
