@@ -172,6 +172,12 @@ pub const fn max_body(class: Class) -> usize {
     frame_of_version_2 - 64
 }
 
+/// FNV-1a with 32 bits.
+pub(crate) fn hash(bytes: impl Iterator<Item = u8>) -> u32 {
+    let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    bytes.fold(0x811c_9dc5, step)
+}
+
 /// Whether `id` belongs to a handler of another name, which is logged.
 pub(crate) fn is_taken(id: u16, name: &str, served: Option<&str>) -> bool {
     let other = served.filter(|served| *served != name);
@@ -261,6 +267,6 @@ impl MethodSpec {
     /// methods of this project, whose ids are unique.
     #[must_use]
     pub fn name_hash(&self) -> Option<u32> {
-        (self.id >= FIRST_PROGRAM_ID).then(|| header::hash(self.name.bytes()))
+        (self.id >= FIRST_PROGRAM_ID).then(|| hash(self.name.bytes()))
     }
 }

@@ -152,7 +152,8 @@ impl Router {
         }
         let declared = M::DECLARATION.map(|declaration| declaration.cost);
         let cost = cost_for_clients(&mut spec, declared);
-        let (name, max_response) = (spec.name, spec.max_response);
+        let name = spec.name;
+        let max_response = spec.max_response;
         let handler = Arc::new(handler);
         let program = (M::ID >= FIRST_PROGRAM_ID).then(|| self.program_calls.method(name, M::RUNS_TO_END));
         let erased: Handler = Arc::new(move |caller, body, shape| {
@@ -217,7 +218,8 @@ impl Router {
             return Err(holder);
         }
         let cost = cost_for_clients(&mut spec, None);
-        let (name, max_response) = (spec.name, spec.max_response);
+        let name = spec.name;
+        let max_response = spec.max_response;
         let handler = Arc::new(handler);
         let program = self.program_calls.method(name, true);
         let erased: Handler = Arc::new(move |caller, body, _shape| {

@@ -1,6 +1,6 @@
 //! [`CallHeader`]: the parts of a call that a node knows before it has read the body.
 
-use super::{CalledPartition, FIRST_PROGRAM_ID, MethodSpec};
+use super::{CalledPartition, FIRST_PROGRAM_ID, MethodSpec, hash};
 
 /// Id of the method of this project that carries a program's call from one shard to another.
 const NESTED_CALL_ID: u16 = 0x020e;
@@ -57,10 +57,4 @@ pub const fn runs_program(id: u16) -> bool {
 #[must_use]
 pub fn call_key(name: &str, key: &[u8]) -> u32 {
     hash(name.bytes().chain([0]).chain(key.iter().copied()))
-}
-
-/// FNV-1a with 32 bits.
-pub(crate) fn hash(bytes: impl Iterator<Item = u8>) -> u32 {
-    let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    bytes.fold(0x811c_9dc5, step)
 }

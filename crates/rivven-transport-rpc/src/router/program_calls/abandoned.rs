@@ -13,7 +13,7 @@ use std::{
 
 use rivven_types::{NodeId, codes, internal::lock};
 
-use crate::{Caller, Rejection, method::header::hash};
+use crate::{Caller, Rejection, method::hash};
 
 /// Maximum number of handlers that run on although their callers have gone. At the limit, methods with
 /// `Method::RUNS_TO_END` refuse new calls.
