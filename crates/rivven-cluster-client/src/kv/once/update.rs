@@ -4,26 +4,15 @@
 //! *batch*. Each update that waits then changes the value of the batch. One transaction writes the result if the key is
 //! unchanged, and otherwise they all start again. So only processes compete for a key, and they back off at random.
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Arc, Mutex, Weak},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
-use futures_util::{
-    FutureExt as _,
-    future::{BoxFuture, Shared, WeakShared},
-};
-use rivven_kv::{KvCommand, KvCompare, KvOp, KvTxn, Lifetime};
+use futures_util::{FutureExt as _, future::Shared};
+use rivven_kv::{KvCompare, KvOp, KvTxn, Lifetime};
 use rivven_raft_client::Consistency;
-use rivven_types::{
-    ErrorClass, Explain as _, Explanation, codes,
-    internal::{SplitMix64, lock},
-};
+use rivven_types::{ErrorClass, Explain as _, Explanation, codes, internal::SplitMix64};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::queue::{Batch, Decide, Queue, Turn, WriteOptions, Writing};
 use crate::Kv;
 
 /// Longest pause after a conflict. Below it, the pause doubles with each conflict, from the duration of a write on.
@@ -31,61 +20,6 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// Time by which a write ends before its updates do, so that they get its error.
 const WRITE_MARGIN: Duration = Duration::from_millis(2);
-
-/// Conditions and expiry of the writes of one key.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct WriteOptions {
-    pub(crate) guards: Vec<KvCompare>,
-    /// Lifetime of a key that is put or created.
-    pub(crate) lifetime: Lifetime,
-}
-
-/// Decision of an update.
-pub(crate) enum Change {
-    Keep,
-    Put(Bytes),
-    Delete,
-}
-
-/// Decides on the value of a key. May be called again for a later value.
-type Decide<'a> = &'a mut (dyn FnMut(Option<&Bytes>) -> Change + Send);
-
-/// Write of a batch, which returns whether the key was unchanged. Any update of the batch drives it.
-type Writing = BoxFuture<'static, Result<bool, Explanation>>;
-
-/// Queues of the keys that are being updated.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Queues(Arc<Mutex<BTreeMap<String, Weak<Queue>>>>);
-
-/// Updates of one key.
-struct Queue {
-    key: String,
-    turn: tokio::sync::Mutex<Turn>,
-    queues: Queues,
-}
-
-#[derive(Default)]
-struct Turn {
-    /// The open batch and its write, which is gone if all its updates were dropped.
-    open: Option<(Batch, WeakShared<Writing>)>,
-    /// Number of conflicts since the last success.
-    conflicts: u32,
-    paused_until: Option<Instant>,
-    /// Time that an attempt after a conflict needs. An update that gives up earlier is certainly not done.
-    attempt_time: Duration,
-}
-
-struct Batch {
-    /// Revision of the key that was read; 0 if it was missing.
-    revision: u64,
-    guards: Vec<KvCompare>,
-    value: Option<Bytes>,
-    lifetime: Lifetime,
-    is_changed: bool,
-    updates: usize,
-    /// Latest deadline of the updates.
-    deadline: Instant,
-}
 
 impl Kv {
     /// Runs `op` if the guards hold. Returns the revision.
@@ -258,84 +192,5 @@ impl Kv {
     fn until(&self, deadline: Instant) -> Self {
         self.clone()
             .with_timeout(deadline.saturating_duration_since(Instant::now()))
-    }
-}
-
-impl Batch {
-    /// Lets one update decide. A change that the cluster would refuse fails alone.
-    fn add(
-        &mut self,
-        key: &str,
-        options: &WriteOptions,
-        deadline: Instant,
-        decide: Decide<'_>,
-    ) -> Result<(), Explanation> {
-        match decide(self.value.as_ref()) {
-            Change::Keep => {}
-            Change::Put(value) => {
-                let put = KvCommand::put_for(key, value.clone(), options.lifetime);
-                put.check().map_err(|refusal| refusal.explain())?;
-                if self.value.replace(value).is_none() {
-                    self.lifetime = options.lifetime;
-                }
-                self.is_changed = true;
-            }
-            Change::Delete => {
-                self.value = None;
-                self.is_changed = true;
-            }
-        }
-        self.updates += 1;
-        self.deadline = self.deadline.max(deadline);
-        Ok(())
-    }
-
-    fn txn(&self, key: &str) -> KvTxn {
-        let unchanged = KvTxn::new().when(KvCompare::mod_revision(key, self.revision));
-        let txn = self.guards.iter().cloned().fold(unchanged, KvTxn::when);
-        match (self.is_changed, self.value.clone()) {
-            (false, _) => txn,
-            (true, None) => txn.then(KvOp::delete(key)),
-            (true, Some(value)) => txn.then(KvOp::Put {
-                key: key.to_owned(),
-                value,
-                lifetime: self.lifetime,
-            }),
-        }
-    }
-}
-
-impl Queues {
-    fn of(&self, key: &str) -> Arc<Queue> {
-        let mut queues = lock(&self.0);
-        if let Some(queue) = queues.get(key).and_then(Weak::upgrade) {
-            return queue;
-        }
-        let queue = Arc::new(Queue {
-            key: key.to_owned(),
-            turn: tokio::sync::Mutex::default(),
-            queues: self.clone(),
-        });
-        queues.insert(key.to_owned(), Arc::downgrade(&queue));
-        queue
-    }
-}
-
-impl Drop for Queue {
-    fn drop(&mut self) {
-        let mut queues = lock(&self.queues.0);
-        // A later update may have replaced the entry.
-        if queues
-            .get(&self.key)
-            .is_some_and(|queue| queue.strong_count() == 0)
-        {
-            queues.remove(&self.key);
-        }
-    }
-}
-
-impl fmt::Debug for Queue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Queue").field(&self.key).finish()
     }
 }
