@@ -32,7 +32,12 @@ use std::{
     sync::{Arc, Once},
 };
 
-use rivven_cluster_client::{Lapsed, OwnerMethod, Requester};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use rivven_cluster_client::{
+    BoxError, Call, Context, Lapsed, OwnerMethod, Requester,
+    calls::{Addressee, CallSpec, Guarded, Handler, erase},
+};
 use rivven_cluster_partitions::duty::DutySource;
 use rivven_cluster_runtime::StartError;
 use rivven_partition::{MAX_PARTITIONS_PER_TOPIC, TopicName};
@@ -63,6 +68,37 @@ pub struct Shards<D> {
 }
 
 impl<D: Send + Sync + 'static> Shards<D> {
+    /// Answers the calls `C` that are sent to `owner(set, key)`, for the keys that this node owns. `handler` gets the data of
+    /// the key's shard, and finds the key in [`Context::id`].
+    ///
+    /// Calls run concurrently, also those for one key, each with a clone of `handler`. A handler runs to its end, and may
+    /// call other owners. If it panics, the node gains the shard anew.
+    ///
+    /// # Errors
+    /// [`StartError::InvalidService`]: the name of `C` is not valid, or has a handler in this set already.
+    pub fn on<C, F, Fut>(&self, handler: F) -> Result<(), StartError>
+    where
+        C: Call,
+        F: FnOnce(Arc<D>, C, Context) -> Fut + Clone + Send + Sync + 'static,
+        Fut: Future<Output = Result<C::Answer, BoxError>> + Send + 'static,
+    {
+        self.add(Addressee::Owner, CallSpec::of::<C>(), erase(handler))
+    }
+
+    /// Like [`Self::on`], for a `handler` that decodes and encodes by itself.
+    ///
+    /// # Errors
+    /// As [`Self::on`].
+    #[doc(hidden)]
+    pub fn on_bytes(
+        &self,
+        addressee: Addressee,
+        spec: CallSpec,
+        handler: impl Fn(Arc<D>, Bytes, Context) -> BoxFuture<'static, Guarded> + Send + Sync + 'static,
+    ) -> Result<(), StartError> {
+        self.add(addressee, spec, Arc::new(handler))
+    }
+
     /// Answers the calls of method `M` for the keys that this node owns. `handler` gets the data of the key's shard.
     ///
     /// Calls run concurrently, also those for one key. A handler may call other owners. If it panics, the node gains
@@ -91,6 +127,18 @@ impl<D: Send + Sync + 'static> Shards<D> {
             answer::<M, _, _, _>(Some(Arc::clone(&served)), Priority::Ordinary, request)
         });
         Ok(())
+    }
+
+    fn add(&self, addressee: Addressee, spec: CallSpec, handler: Handler<Arc<D>>) -> Result<(), StartError> {
+        let in_shard = typed::in_shard_of(&self.owner, spec, handler);
+        let set: &str = self.owner.status.name.as_ref();
+        let served = self
+            .typed
+            .served_call(addressee, spec, &self.calls, &self.requester);
+        let added = served.and_then(|served| served.add(set, in_shard));
+        added.map_err(|cause| StartError::InvalidService {
+            message: format!("shards {set}: {cause}"),
+        })
     }
 }
 

@@ -1,4 +1,4 @@
-//! [`Shards::on`]: serves typed calls to the owners of keys.
+//! [`TypedCalls`]: serves typed calls to the owners of keys.
 //!
 //! The router has one handler for each name of a call. It opens the envelope, and passes the request on to the set that the
 //! envelope names. So several sets can serve one type of request.
@@ -13,79 +13,42 @@ use std::{
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster_client::{
-    BoxError, Call, Context, Requester,
-    calls::{Addressee, CallSpec, Envelope, Guarded, Handler, erase},
+    Context, Requester,
+    calls::{Addressee, CallSpec, Envelope, Guarded, Handler},
     owner::called_by,
 };
-use rivven_cluster_runtime::StartError;
 use rivven_transport::{Caller, Rejection, identity::Role};
 use rivven_types::{codes, internal::lock};
 
 use crate::{
-    Shards,
     calls::ShardCall,
     nested::{NestedCalls, Priority},
+    ownership::Owner,
 };
 
-impl<D: Send + Sync + 'static> Shards<D> {
-    /// Answers the calls `C` that are sent to `owner(set, key)`, for the keys that this node owns. `handler` gets the data of
-    /// the key's shard, and finds the key in [`Context::id`].
-    ///
-    /// Calls run concurrently, also those for one key, each with a clone of `handler`. A handler runs to its end, and may
-    /// call other owners. If it panics, the node gains the shard anew.
-    ///
-    /// # Errors
-    /// [`StartError::InvalidService`]: the name of `C` is not valid, or has a handler in this set already.
-    pub fn on<C, F, Fut>(&self, handler: F) -> Result<(), StartError>
-    where
-        C: Call,
-        F: FnOnce(Arc<D>, C, Context) -> Fut + Clone + Send + Sync + 'static,
-        Fut: Future<Output = Result<C::Answer, BoxError>> + Send + 'static,
-    {
-        self.add(Addressee::Owner, CallSpec::of::<C>(), erase(handler))
-    }
-
-    /// Like [`Self::on`], for a `handler` that decodes and encodes by itself.
-    ///
-    /// # Errors
-    /// As [`Self::on`].
-    #[doc(hidden)]
-    pub fn on_bytes(
-        &self,
-        addressee: Addressee,
-        spec: CallSpec,
-        handler: impl Fn(Arc<D>, Bytes, Context) -> BoxFuture<'static, Guarded> + Send + Sync + 'static,
-    ) -> Result<(), StartError> {
-        self.add(addressee, spec, Arc::new(handler))
-    }
-
-    fn add(&self, addressee: Addressee, spec: CallSpec, handler: Handler<Arc<D>>) -> Result<(), StartError> {
-        let served = Arc::new((Arc::clone(&self.owner), handler));
-        let in_shard: Handler<Priority> = Arc::new(move |priority, request, cx| {
-            let served = Arc::clone(&served);
-            let call = ShardCall {
-                name: spec.name,
-                priority,
-                is_long_poll: false,
-            };
-            let answer = async move {
-                let (owner, handler) = &*served;
-                let number = rivven_hashring::key_partition(cx.id().as_bytes(), owner.status.count);
-                owner
-                    .call_shard(number, call, |data| handler(data, request, cx.in_current_shard()))
-                    .await?
-            };
-            answer.boxed()
-        });
-        let set: &str = self.owner.status.name.as_ref();
-        let served = self
-            .typed
-            .served_call(addressee, spec, &self.calls, &self.requester);
-        let added = served.and_then(|served| served.add(set, in_shard));
-        added.map_err(|cause| StartError::InvalidService {
-            message: format!("shards {set}: {cause}"),
-        })
-    }
+/// Makes `handler` run in the shard of its key, if `owner` has that shard.
+pub(crate) fn in_shard_of<D: Send + Sync + 'static>(
+    owner: &Arc<Owner<D>>,
+    spec: CallSpec,
+    handler: Handler<Arc<D>>,
+) -> Handler<Priority> {
+    let served = Arc::new((Arc::clone(owner), handler));
+    Arc::new(move |priority, request, cx| {
+        let served = Arc::clone(&served);
+        let call = ShardCall {
+            name: spec.name,
+            priority,
+            is_long_poll: false,
+        };
+        let answer = async move {
+            let (owner, handler) = &*served;
+            let number = rivven_hashring::key_partition(cx.id().as_bytes(), owner.status.count);
+            owner
+                .call_shard(number, call, |data| handler(data, request, cx.in_current_shard()))
+                .await?
+        };
+        answer.boxed()
+    })
 }
 
 /// Typed calls that the sets of one node serve, by their names.
@@ -96,7 +59,7 @@ pub(crate) struct TypedCalls(Mutex<BTreeMap<(Addressee, &'static str), Weak<Serv
 
 impl TypedCalls {
     /// Finds the call `spec`, or makes the router serve it.
-    fn served_call(
+    pub(crate) fn served_call(
         &self,
         addressee: Addressee,
         spec: CallSpec,
@@ -131,7 +94,7 @@ impl TypedCalls {
 }
 
 /// One name of a call, with its handler in each set that serves it.
-struct ServedCall {
+pub(crate) struct ServedCall {
     spec: CallSpec,
     nested: Weak<NestedCalls>,
     requester: Requester,
@@ -139,7 +102,7 @@ struct ServedCall {
 }
 
 impl ServedCall {
-    fn add(&self, set: &str, handler: Handler<Priority>) -> Result<(), String> {
+    pub(crate) fn add(&self, set: &str, handler: Handler<Priority>) -> Result<(), String> {
         let mut sets = lock(&self.sets);
         if sets.contains_key(set) {
             return Err(self.spec.name_is_taken(self.spec.name));
