@@ -101,7 +101,8 @@ pub(in crate::cluster_test) async fn run_behind(
         if let Some(rest) = duration.checked_sub(began.elapsed()) {
             nemesis.run(context, &workload, rest).await?;
         }
-        Box::pin(entities::upgrade(context, &clients, &workload)).await?;
+        let await_progress = async || workload.await_writes().await;
+        Box::pin(entities::upgrade(context, &clients, await_progress)).await?;
     } else {
         nemesis.run(context, &workload, duration).await?;
     }

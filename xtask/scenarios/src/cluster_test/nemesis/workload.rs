@@ -231,6 +231,13 @@ impl Workload {
         self.have_all_grown(before, &self.commands())
     }
 
+    /// Waits until each count of [`Self::commands`] has grown.
+    pub(super) async fn await_writes(&self) -> anyhow::Result<()> {
+        let before = self.commands();
+        let have_grown = || async { self.has_written_since(&before) };
+        until("all workers write", STEP_LIMIT, have_grown).await
+    }
+
     pub(super) fn tcp_counts(&self) -> &TcpCounts {
         &self.shared.tcp_counts
     }

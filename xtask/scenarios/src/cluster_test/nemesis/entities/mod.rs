@@ -15,7 +15,7 @@ use rivven_node::harness::until;
 use tokio::time::{Instant, sleep};
 
 use self::program::{PRICES, Quote, Release, first, second};
-use super::{client_host::ClientHost, deploy, fault::Fault, probes, start_as, stop, workload::Workload};
+use super::{client_host::ClientHost, deploy, fault::Fault, probes, start_as, stop};
 use crate::cluster_test::context::{Context, STEP_LIMIT};
 
 /// Node that gets each new release first.
@@ -69,10 +69,12 @@ pub(super) fn faults(context: &mut Context<'_>) -> Vec<(NodeId, Fault)> {
 }
 
 /// Gives one node the second release and then the broken one, and at last gives all nodes the second.
+///
+/// `await_progress` waits until every worker has had a further call answered.
 pub(super) async fn upgrade(
     context: &mut Context<'_>,
     clients: &ClientHost,
-    workload: &Workload,
+    await_progress: impl AsyncFn() -> Result<()>,
 ) -> Result<()> {
     let second = program(context, Release::Second);
     let broken = program(context, Release::Broken);
@@ -87,14 +89,12 @@ pub(super) async fn upgrade(
     start_as(context, CANARY, &broken)?;
     Box::pin(await_closed_gate(context)).await?;
     clients.with_client(async |client| quote_all(client).await)?;
-    await_progress(workload)
-        .await
-        .context("beside the broken release")?;
+    await_progress().await.context("beside the broken release")?;
 
     for node in context.harness.ids() {
         deploy(context, node, &second).await?;
         context.harness.wait_ready(&[node], STEP_LIMIT).await?;
-        await_progress(workload).await?;
+        await_progress().await?;
     }
     clients.with_client(async |client| check_labels(client, &labelled).await)?;
     context.floor("entities that kept a new field", labelled.len(), 1)
@@ -211,13 +211,4 @@ async fn quote_all(client: &Client) -> Result<()> {
         quoted.with_context(|| format!("key {key} of `{PRICES}` is not served"))
     };
     try_join_all((0..SAMPLE).map(quote)).await.map(drop)
-}
-
-/// Waits until every worker has had a further call answered.
-async fn await_progress(workload: &Workload) -> Result<()> {
-    let before = workload.commands();
-    until("all tallies take calls", STEP_LIMIT, || async {
-        workload.has_written_since(&before)
-    })
-    .await
 }
