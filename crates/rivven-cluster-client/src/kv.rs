@@ -51,7 +51,7 @@ pub use self::held::Held;
 pub use self::held::Holder;
 pub use self::listing::KvListing;
 pub use self::node::KvNode;
-pub(crate) use self::once::{Change, WriteOptions};
+pub(crate) use self::once::queue::{Change, WriteOptions};
 pub use self::queue_keys::{QueueKeys, QueueKind, check_name};
 pub use self::watch::Updates;
 pub use self::{

@@ -13,7 +13,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{call_numbers::CallNumbers, once::Writers};
+use super::{call_numbers::CallNumbers, once::writers::Writers};
 
 /// Time limit for the releases.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -4,9 +4,9 @@
 //! between its writes, because a cluster has room for far more clients than sessions. Each of its writes has a session of
 //! its own, which costs no round trip, but two more entries of the log.
 
-mod queue;
+pub(super) mod queue;
 mod update;
-mod writers;
+pub(super) mod writers;
 
 use rivven_cluster_metadata::{
     machine::{ClusterState, OpResponse},
@@ -15,9 +15,6 @@ use rivven_cluster_metadata::{
 
 use super::{Kv, backend::Backend};
 use crate::WriteError;
-
-pub(crate) use self::queue::{Change, WriteOptions};
-pub(super) use self::writers::Writers;
 
 impl Kv {
     /// Handle whose writes are repeated until their outcome is known or their time is up, and are applied once.
