@@ -87,6 +87,8 @@ pub(super) mod first {
     use rivven_node::{Call, Context, Entity, Handle, Result};
     use serde::{Deserialize, Serialize};
 
+    use crate::cluster_test::nemesis::entities::program::work;
+
     #[derive(Clone, Debug, Default, Serialize, Deserialize)]
     pub(crate) struct Tally {
         pub(crate) calls: u64,
@@ -116,7 +118,7 @@ pub(super) mod first {
 
     impl Handle<Add> for Tally {
         async fn handle(&mut self, add: Add, _: Context) -> Result<Self> {
-            super::work(add.amount).await;
+            work(add.amount).await;
             self.add(add.amount);
             Ok(self.clone())
         }
@@ -127,6 +129,8 @@ pub(super) mod first {
 pub(super) mod second {
     use rivven_node::{Call, Context, Entity, Handle, Result};
     use serde::{Deserialize, Serialize};
+
+    use crate::cluster_test::nemesis::entities::program::work;
 
     #[derive(Clone, Debug, Default, Serialize, Deserialize)]
     pub(crate) struct Tally {
@@ -153,7 +157,7 @@ pub(super) mod second {
 
     impl Handle<Add> for Tally {
         async fn handle(&mut self, add: Add, _: Context) -> Result<Self> {
-            super::work(add.amount).await;
+            work(add.amount).await;
             self.calls += 1;
             self.sum += add.amount;
             if add.label.is_some() {
