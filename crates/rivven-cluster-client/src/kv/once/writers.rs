@@ -21,7 +21,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Writers of one node or client, by the name of the caller for which they act. The process itself has the empty name.
 #[derive(Debug, Default)]
-pub(in crate::kv) struct Writers(Mutex<BTreeMap<String, Arc<Writer>>>);
+pub(crate) struct Writers(Mutex<BTreeMap<String, Arc<Writer>>>);
 
 /// State that the writes of one caller share.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub(super) struct Writer {
 
 impl Writers {
     /// Closes the sessions of the process itself.
-    pub(in crate::kv) async fn close(&self) {
+    pub(crate) async fn close(&self) {
         let own = lock(&self.0).get("").cloned();
         if let Some(writer) = own
             && let Ok(submitter) = writer.backend.submitter(CLOSE_TIMEOUT)
