@@ -25,10 +25,7 @@ use crate::{
     },
 };
 
-pub use self::{
-    node::{NodeRequester, leader_in},
-    shared::SharedValues,
-};
+pub use self::node::{NodeRequester, SharedValues, leader_in};
 
 /// Time for which a client retries the lookup of an unknown topic. The retries are needed because the answering node
 /// may not have applied the topic's creation yet.

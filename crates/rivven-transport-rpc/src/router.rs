@@ -25,7 +25,7 @@ use tracing::error;
 use self::{
     admission::{Admission, Cost},
     claim::Claims,
-    program_calls::{ProgramCalls, outcomes::HandlerReport},
+    program_calls::{Answer, Guarded, ProgramCalls, outcomes::HandlerReport},
     refused::RefusalObserver,
 };
 use crate::{
@@ -40,11 +40,6 @@ use crate::{
 
 /// Lowest id that no method of this project has.
 const FIRST_FREE_ID: u16 = 0x0800;
-
-type Answer = BoxFuture<'static, Result<Bytes, Rejection>>;
-
-/// Refusal by a guard of the library, or else the result of the handler behind that guard.
-type Guarded<T> = Result<Result<T, Rejection>, Rejection>;
 
 /// Gets the caller, the request, and its [`MethodSpec::shape`].
 type Handler = Arc<dyn Fn(Caller, Bytes, Option<u32>) -> Answer + Send + Sync>;

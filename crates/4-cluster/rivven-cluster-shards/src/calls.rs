@@ -13,8 +13,8 @@ use rivven_types::{Explanation, codes};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    nested::Priority,
     ownership::{Open, Owner},
+    priority::Priority,
 };
 
 /// Time that a call waits at the new owner for the gain, before its caller has to try again.

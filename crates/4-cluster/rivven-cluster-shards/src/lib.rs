@@ -23,6 +23,7 @@ mod metrics;
 mod nested;
 mod offer;
 mod ownership;
+mod priority;
 mod program;
 mod status;
 mod typed;
@@ -45,12 +46,8 @@ use rivven_transport::{MethodSpec, Rejection, Router};
 use rivven_types::Explain as _;
 
 use self::{
-    calls::ShardCall,
-    nested::{NestedCalls, Priority},
-    offer::Offers,
-    ownership::Owner,
-    status::SetStatus,
-    typed::TypedCalls,
+    calls::ShardCall, nested::NestedCalls, offer::Offers, ownership::Owner, priority::Priority,
+    status::SetStatus, typed::TypedCalls,
 };
 pub use self::{
     metrics::METRICS,

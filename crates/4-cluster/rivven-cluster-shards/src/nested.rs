@@ -14,18 +14,10 @@ use rivven_transport::{CallError, Caller, MethodSpec, Outcome, Rejection, Router
 use rivven_transport_rpc::internal::failures;
 use rivven_types::{Explain as _, Explanation, codes, internal::lock};
 
-use crate::status::{ServedMethod, ShardService};
-
-/// Claim of a call on a shard that closes, from the weakest to the strongest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Priority {
-    /// The call goes to the next owner.
-    Ordinary,
-    /// The call comes from the handler of a shard that closes too, and waits for it. The shard admits it before `lose`.
-    Awaited,
-    /// The call comes from `lose` of a shard on this node. The shard admits it until its own `lose` has ended.
-    Last,
-}
+use crate::{
+    priority::Priority,
+    status::{ServedMethod, ShardService},
+};
 
 /// Passes nested calls on to their methods on this node.
 #[derive(Debug)]

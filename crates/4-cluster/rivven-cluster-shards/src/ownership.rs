@@ -21,7 +21,7 @@ use tokio::{
 
 use crate::{
     metrics::{CUTS, GAINS, RESETS},
-    nested::Priority,
+    priority::Priority,
     program::{Shard, ShardOwner},
     status::{SetStatus, ShardService},
 };

@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use crate::{
     fitness::{Fitness, Unfit},
     metrics::{FAILED, OWNED},
-    nested::Priority,
+    priority::Priority,
 };
 
 /// Number of characters that are kept of an error of the program.

@@ -20,11 +20,7 @@ use rivven_cluster_client::{
 use rivven_transport::{Caller, Rejection, identity::Role};
 use rivven_types::{codes, internal::lock};
 
-use crate::{
-    calls::ShardCall,
-    nested::{NestedCalls, Priority},
-    ownership::Owner,
-};
+use crate::{calls::ShardCall, nested::NestedCalls, ownership::Owner, priority::Priority};
 
 /// Makes `handler` run in the shard of its key, if `owner` has that shard.
 pub(crate) fn in_shard_of<D: Send + Sync + 'static>(

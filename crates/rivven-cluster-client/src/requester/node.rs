@@ -1,14 +1,22 @@
 //! [`NodeRequester`]: makes calls on behalf of a node. It looks up leaders in the node's own copy of the partition map.
 
-use std::{fmt, sync::Arc};
+use std::{
+    any::{Any, TypeId},
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, Mutex},
+};
 
 use rivven_cluster_metadata::published::Published;
 use rivven_partition::{PartitionMap, TopicId};
 use rivven_transport::{CallCtx, CallError, Lifecycle, Method, TaskGroup, Transport};
 use rivven_types::NodeId;
 
-use super::SharedValues;
 use crate::{Kv, LeaderError, PartitionLeader};
+
+/// Values that a program shares, at most one of each type.
+#[derive(Debug, Default)]
+pub struct SharedValues(pub(super) Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>);
 
 /// Handles through which a [`Requester`](super::Requester) uses the node that runs in the same process. Holding these
 /// handles does not keep the node running.

@@ -1,19 +1,14 @@
-//! [`SharedValues`]: the values that a program gives to all handlers and jobs of a node.
+//! The values that a program gives to all handlers and jobs of a node.
 
 use std::{
     any::{Any, TypeId, type_name},
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 
 use rivven_types::{Explanation, codes, internal::lock};
 
-use super::{Requester, Side};
+use super::{Requester, Side, node::SharedValues};
 use crate::error::program::Error;
-
-/// At most one value of each type.
-#[derive(Debug, Default)]
-pub struct SharedValues(Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>);
 
 impl Requester {
     /// Value of type `T` that the program has given to `share` of this node.

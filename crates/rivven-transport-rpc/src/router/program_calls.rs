@@ -30,7 +30,6 @@ use self::{
     abandoned::{Abandoned, Shares},
     outcomes::{HandlerReport, Outcomes},
 };
-use super::{Answer, Guarded};
 use crate::{
     Caller, Lifecycle, MAX_CALL_TIME, Rejection, TaskGroup, Work,
     call::{chain::CallChain, limits::Load},
@@ -40,6 +39,11 @@ use crate::{
 
 /// A handler that runs to its end counts as failing if its caller gives up after at least this time.
 const HUNG_AFTER: Duration = Duration::from_secs(5);
+
+pub(super) type Answer = BoxFuture<'static, Result<Bytes, Rejection>>;
+
+/// Refusal by a guard of the library, or else the result of the handler behind that guard.
+pub(super) type Guarded<T> = Result<Result<T, Rejection>, Rejection>;
 
 /// State that the calls of all methods of a program share.
 #[derive(Default)]
