@@ -68,8 +68,8 @@ impl<D: Send + Sync + 'static> Shards<D> {
     /// Answers the calls `C` that are sent to `owner(set, key)`, for the keys that this node owns. `handler` gets the data of
     /// the key's shard, and finds the key in [`Context::id`].
     ///
-    /// Calls run concurrently, also those for one key, each with a clone of `handler`. A handler runs to its end, and may
-    /// call other owners. If it panics, the node gains the shard anew.
+    /// Calls run concurrently, also those for one key. Each has a clone of `handler`, so a change of a captured value is lost.
+    /// A handler runs to its end, and may call other owners. If it panics, the node gains the shard anew.
     ///
     /// # Errors
     /// [`StartError::InvalidService`]: the name of `C` is not valid, or has a handler in this set already.

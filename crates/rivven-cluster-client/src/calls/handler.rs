@@ -25,6 +25,9 @@ use crate::{
 /// Number of sources of an error that its message names.
 const MAX_SOURCES: usize = 8;
 
+/// Beginnings of the cause of a failed call. The caller adds its own, so those of a handler's calls would pile up.
+const PEER_PREFIXES: [&str; 2] = ["failed at the peer: ", "refused by the peer: "];
+
 /// Refusal before the handler has begun, or else the result of the handler.
 pub type Guarded = Result<Result<Bytes, Rejection>, Rejection>;
 
@@ -82,6 +85,9 @@ pub fn rejection_of(error: BoxError) -> Rejection {
         let code = code.as_deref().unwrap_or(codes::HANDLER_FAILED.as_str());
         Explanation::from_message(code, &message_of(chain()))
     });
+    for prefix in PEER_PREFIXES {
+        explanation.cause = explanation.cause.trim_start_matches(prefix).to_owned();
+    }
     if codes::find(&explanation.code).and_then(Code::delivery).is_some() {
         explanation.cause = format!("{} ({})", explanation.cause, explanation.code);
         explanation.code = codes::HANDLER_FAILED.into();
@@ -154,6 +160,15 @@ mod tests {
             "deadline",
             &CallError::Deadline.to_string(),
         );
+    }
+
+    #[test]
+    fn an_error_that_is_passed_on_gains_no_prefix() {
+        for code in ["sold-out", "maybe-executed", "overloaded"] {
+            let inner = CallError::Rejected(Rejection::new(code, "why"));
+            let message = rejection_of(Error::from(inner).into()).message;
+            assert!(message.starts_with("why"), "{message}");
+        }
     }
 
     #[test]

@@ -149,7 +149,8 @@ impl Target {
         };
         let cause = format!("{lack} handler for the call {:?}", spec.name);
         let remedy = format!(
-            "check the name, and that the nodes run a release that adds its handler with `{registration}`"
+            "check the name, and that the nodes run a release that adds its handler with `{registration}`. \
+             Send the call of an entity with `entity`, and that of a set of shards with `owner`"
         );
         Explanation::new(codes::UNKNOWN_METHOD, cause)
             .with_remedy(remedy)

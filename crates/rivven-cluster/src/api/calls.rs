@@ -14,8 +14,9 @@ rivven_cluster_client::handles!(Cluster);
 impl Cluster {
     /// Makes this node answer the calls `C` that are sent to [`any_node`](Self::any_node), or to this [`node`](Self::node).
     ///
-    /// Calls run concurrently, each with a clone of `handler`. So put large values that it captures into an `Arc`. A handler
-    /// runs to its end, also if its caller has gone. An error or a panic fails only that call.
+    /// Calls run concurrently, each with a clone of `handler`. So a change of a captured value is lost after the call: put
+    /// shared or large values into an `Arc`. A handler runs to its end, also if its caller has gone. An error or a panic fails
+    /// only that call.
     ///
     /// # Errors
     /// [`StartError::InvalidService`]: the name of `C` is not valid, or has a handler already.

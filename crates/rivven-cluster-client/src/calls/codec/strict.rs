@@ -64,6 +64,7 @@ enum Wanted {
     /// Float with this many binary digits.
     Float(u32),
     U128,
+    I128,
 }
 
 impl Wanted {
@@ -73,7 +74,7 @@ impl Wanted {
             Self::Float(digits) => {
                 magnitude.leading_zeros() + magnitude.trailing_zeros() + digits >= u64::BITS
             }
-            Self::Any | Self::Struct(_) | Self::U128 => true,
+            Self::Any | Self::Struct(_) | Self::U128 | Self::I128 => true,
         }
     }
 
@@ -117,14 +118,22 @@ macro_rules! forward {
     )*};
 }
 
+/// Reads a number or a boolean as any value. The library's own methods would wrap a negative integer around for `u128`, and
+/// their errors name no types.
+macro_rules! scalars {
+    ($([$($method:ident)+] wants $wanted:expr;)*) => {$($(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+            self.wanting($wanted).deserialize_any(visitor)
+        }
+    )+)*};
+}
+
 impl<'de, D: Deserializer<'de>> Deserializer<'de> for Strict<'_, 'de, D> {
     type Error = D::Error;
 
     forward! {
         D::Error;
-        deserialize_any(); deserialize_ignored_any(); deserialize_identifier(); deserialize_bool();
-        deserialize_i8(); deserialize_i16(); deserialize_i32(); deserialize_i64(); deserialize_i128();
-        deserialize_u8(); deserialize_u16(); deserialize_u32(); deserialize_u64();
+        deserialize_any(); deserialize_ignored_any(); deserialize_identifier();
         deserialize_char(); deserialize_str(); deserialize_string(); deserialize_bytes(); deserialize_byte_buf();
         deserialize_unit(); deserialize_option(); deserialize_seq(); deserialize_map();
         deserialize_unit_struct(name: &'static str);
@@ -133,13 +142,15 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Strict<'_, 'de, D> {
         deserialize_tuple_struct(name: &'static str, length: usize);
         deserialize_enum(name: &'static str, variants: Names);
         deserialize_struct(name: &'static str, fields: Names) wants Wanted::Struct(fields);
-        deserialize_f32() wants Wanted::Float(f32::MANTISSA_DIGITS);
-        deserialize_f64() wants Wanted::Float(f64::MANTISSA_DIGITS);
     }
 
-    /// The library's own method would wrap a negative integer around.
-    fn deserialize_u128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.wanting(Wanted::U128).deserialize_any(visitor)
+    scalars! {
+        [deserialize_bool deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64] wants Wanted::Any;
+        [deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64] wants Wanted::Any;
+        [deserialize_i128] wants Wanted::I128;
+        [deserialize_u128] wants Wanted::U128;
+        [deserialize_f32] wants Wanted::Float(f32::MANTISSA_DIGITS);
+        [deserialize_f64] wants Wanted::Float(f64::MANTISSA_DIGITS);
     }
 
     fn is_human_readable(&self) -> bool {
@@ -163,7 +174,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Strict<'_, 'de, V> {
         self.inner.expecting(f)
     }
 
-    visit_plain! { visit_unit() visit_none() visit_bool(value: bool) visit_f32(value: f32) visit_i128(value: i128) }
+    visit_plain! { visit_unit() visit_none() visit_bool(value: bool) visit_f32(value: f32) }
 
     fn visit_u64<E: de::Error>(self, value: u64) -> Result<V::Value, E> {
         match self.wanted.takes_integer(value) {
@@ -200,6 +211,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Strict<'_, 'de, V> {
     fn visit_borrowed_bytes<E: de::Error>(self, bytes: &'de [u8]) -> Result<V::Value, E> {
         match (self.wanted, bytes.try_into()) {
             (Wanted::U128, Ok(number)) => self.inner.visit_u128(u128::from_be_bytes(number)),
+            (Wanted::I128, Ok(number)) => self.inner.visit_i128(i128::from_be_bytes(number)),
             _ => self.inner.visit_borrowed_bytes(bytes),
         }
     }

@@ -178,6 +178,12 @@ fn a_value_of_an_incompatible_type_is_refused() {
 }
 
 #[test]
+fn a_refusal_names_both_types() {
+    let error = read_as::<u64>("hello").unwrap_err();
+    assert_eq!(error, "invalid type: string \"hello\", expected u64");
+}
+
+#[test]
 fn damaged_bytes_are_refused() {
     let bytes = encode(&json!({"list": [1, 500, "text", null], "float": 1.5})).unwrap();
     for length in 0..bytes.len() {
