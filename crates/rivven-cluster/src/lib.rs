@@ -120,6 +120,8 @@ pub mod errors {
 
 /// Calls of a protocol of your own, from a [`Cluster`] or a [`Client`], and their retry policy.
 pub mod calls {
+    #[doc(hidden)]
+    pub use rivven_cluster_client::calls::CallSpec;
     pub use rivven_cluster_client::{Requester, Retry};
 }
 
@@ -139,6 +141,8 @@ pub mod shards {
 
 /// Errors and observers of a [`Lock`], an [`Election`] or a [`Singleton`].
 pub mod locks {
+    #[doc(hidden)]
+    pub use rivven_cluster_client::kv::check_name;
     pub use rivven_cluster_client::{ElectionLeader, ElectionWatch, LockError, LockLost};
 }
 

@@ -4,6 +4,7 @@
 
 mod fault;
 mod launch;
+mod names;
 mod task;
 
 use std::{any::type_name, fmt, future::ready, path::Path, sync::Arc};
@@ -11,6 +12,7 @@ use std::{any::type_name, fmt, future::ready, path::Path, sync::Arc};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster::{
     Call, Cluster, ClusterConfig, Context, DataPlane, Entity, Result, SingletonRun,
+    calls::CallSpec,
     configuration::{ConfigError, Sections},
     entities::Entities,
     lifecycle::Lifecycle,
@@ -23,6 +25,7 @@ use tracing::info;
 pub(crate) use self::fault::{Fault, explain_store};
 use self::{
     launch::{Parts, Step},
+    names::{Names, Part},
     task::Task,
 };
 
@@ -32,11 +35,13 @@ pub(crate) type Setup<'a> = Box<dyn FnOnce(&mut App) -> Result<()> + 'a>;
 /// The parts that a program adds to its node: calls, entities, states, jobs and settings.
 ///
 /// The closure of [`main`](crate::main) or [`dev`](crate::dev) gets it. The node registers all parts before it takes
-/// calls or reports that it is ready. If it refuses one, for example because of its name, it does not start.
+/// calls or reports that it is ready. A part that is added twice, or has an invalid name, is refused before
+/// anything is written.
 pub struct App {
     config: ClusterConfig,
     sections: Sections,
     parts: Parts,
+    names: Names,
     /// Whether the start waits for a future of the program.
     has_slow_values: bool,
 }
@@ -48,9 +53,11 @@ impl App {
             config: config.effective(),
             sections,
             parts: Parts::default(),
+            names: Names::default(),
             has_slow_values: false,
         };
         Fault::catch(|| setup(&mut app))?;
+        app.names.check()?;
         app.sections.refuse_unread()?;
         Ok(app)
     }
@@ -75,6 +82,7 @@ impl App {
         F: FnOnce(C, Context) -> Fut + Clone + Send + Sync + 'static,
         Fut: Future<Output = Result<C::Answer>> + Send + 'static,
     {
+        self.names.add(Part::Call(CallSpec::of::<C>()));
         self.on_start(|cluster| Ok(cluster.serve(handler)?));
     }
 
@@ -100,7 +108,10 @@ impl App {
 
     /// Hosts the entities of the type `E`. Name each of their calls: `app.entities::<Room>().on::<Say>()`.
     pub fn entities<E: Entity>(&mut self) -> Entities<E> {
-        let entities = Entities::new();
+        let entities = Entities::<E>::new();
+        let checked = entities.clone();
+        self.names
+            .add(Part::Entities(E::NAME, Box::new(move || checked.check())));
         let hosted = entities.clone();
         self.on_start(|cluster| Ok(cluster.serve_entities(hosted)?));
         entities
@@ -112,7 +123,8 @@ impl App {
         J: FnOnce(SingletonRun) -> Fut + Clone + Send + Sync + 'static,
         Fut: Future<Output = Result<()>> + Send + 'static,
     {
-        let name = name.into();
+        let name: String = name.into();
+        self.names.add(Part::Singleton(name.clone()));
         self.on_start(|cluster| Ok(cluster.singleton(name, job).map(drop)?));
     }
 
@@ -142,6 +154,7 @@ impl App {
 
     /// Runs a replicated state in memory. See [`WithStates::state`](rivven_state::WithStates::state).
     pub fn state<S: State>(&mut self, name: &str, initial: S) {
+        self.names.add(Part::State(name.to_owned()));
         let name = name.to_owned();
         self.parts
             .states
@@ -154,6 +167,7 @@ impl App {
         name: &str,
         open: impl Fn(&Path) -> Result<S> + Send + Sync + 'static,
     ) {
+        self.names.add(Part::State(name.to_owned()));
         let name = name.to_owned();
         self.parts
             .states

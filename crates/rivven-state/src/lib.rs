@@ -39,6 +39,8 @@ pub use pin::{PinError, pin, pin_messages};
 pub use replica::{FileCheck, check_files};
 pub use state::{BoxError, Context, DiskState, EffectRun, Encoded, Messages, QueryView, State};
 pub use wire::Freshness;
+#[doc(hidden)]
+pub use wire::check_name;
 
 /// Items that most programs need: `use rivven_state::prelude::*`.
 pub mod prelude {

@@ -496,7 +496,10 @@ pub(crate) fn key_of(key: &[u8]) -> Key {
 }
 
 /// Checks the name of a state. The name is also used as the name of the state's directory.
-pub(crate) fn check_name(name: &str) -> Result<(), String> {
+///
+/// # Errors
+/// The rule that the name breaks.
+pub fn check_name(name: &str) -> Result<(), String> {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
     if (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(is_plain) && !name.starts_with('-') {
         return Ok(());

@@ -108,14 +108,14 @@ impl Sections {
         T::deserialize(part).map_err(|fault| self.explain(fault, name, &origin))
     }
 
-    /// Refuses the first section that [`Self::read`] was not asked for.
+    /// Refuses the first section that [`Self::read`] was not asked for, and a variable that misspells one that it was
+    /// asked for.
     ///
     /// # Errors
     /// [`ConfigErrorKind::UnknownKey`].
     pub fn refuse_unread(&self) -> Result<(), ConfigError> {
-        self.unread()
-            .next()
-            .map_or(Ok(()), |entry| Err(self.unknown(entry)))
+        let unread = self.unread().next().map(|entry| self.unknown(entry));
+        unread.or_else(|| self.misspelt_variable()).map_or(Ok(()), Err)
     }
 
     /// Names of the sections that were read, in alphabetical order.
@@ -165,11 +165,34 @@ impl Sections {
         if let Some(misspelt) = self.unread().find(|entry| similar(&entry.key, &[name]).is_some()) {
             return self.unknown(misspelt);
         }
+        if let Some(misspelt) = self.misspelt_variable() {
+            return misspelt;
+        }
         let file = self.file.as_deref().unwrap_or("a configuration file");
         let prefix = variable_prefix(name);
         error.help(format!(
             "add the section `{name}` to {file}, or set variables that begin with {prefix}"
         ))
+    }
+
+    /// Error for the first variable whose section resembles one of the program's. Others may be meant for another program.
+    fn misspelt_variable(&self) -> Option<ConfigError> {
+        let known = Vec::from_iter(self.claimed.iter().map(String::as_str));
+        self.variables.iter().find_map(|(name, _)| {
+            let (section, _) = name.strip_prefix("RIVVEN_")?.split_once("__")?;
+            let is_its = |known: &&str| name.starts_with(&variable_prefix(known));
+            if is_its(&CLUSTER) || known.iter().any(is_its) {
+                return None;
+            }
+            let help = similar(section, &known)?;
+            let origin = Origin::Variable {
+                name: name.clone(),
+                value: String::new(),
+            };
+            let message = format!("unknown section `{}`", section.to_lowercase());
+            let error = ConfigError::new(ConfigErrorKind::UnknownKey, origin, message);
+            Some(error.help(help).private())
+        })
     }
 
     fn unread(&self) -> impl Iterator<Item = &Entry> {

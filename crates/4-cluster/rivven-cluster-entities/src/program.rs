@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use rivven_cluster_client::{
     Call, Context, Entity, Handle,
     calls::{self, CallSpec},
-    entity::state,
+    entity::{state, wire},
     typed::json::Document,
 };
 use rivven_transport::Rejection;
@@ -57,6 +57,15 @@ impl<E: Entity> Entities<E> {
             begin: begin::<E, C>,
         });
         self
+    }
+
+    /// Checks the number of shards and the calls that were added so far.
+    ///
+    /// # Errors
+    /// The cause for which a node would refuse to serve the type.
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), String> {
+        self.clone().erase().check(wire::DELETE)
     }
 
     pub(crate) fn erase(self) -> EntityType {

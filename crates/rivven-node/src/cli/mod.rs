@@ -263,7 +263,8 @@ pub fn command() -> clap::Command {
 ///
 /// Only `run` and `config check` call `setup`, once, inside a tokio runtime and before anything is written. It should
 /// only read its settings and name its parts: slow work belongs in [`App::share_with`]. If it fails or panics, the
-/// program prints the cause, and exits with 2 for a mistake in the configuration, or else with 1.
+/// program prints the cause, and exits with 1. It exits with 2 for a mistake in the configuration, and for a part that
+/// is added twice or has an invalid name.
 ///
 /// Call it outside of a runtime, and before any other work: some commands start the executable again.
 pub fn main(setup: impl FnOnce(&mut App) -> rivven_cluster::Result<()>) -> ExitCode {

@@ -170,6 +170,11 @@ fn a_fault_of_the_program_ends_it_with_the_cause() {
     for (from, to, exit, code, cause) in [
         ("price", "prize", 2, "config-unknown-key", "config.yaml:"),
         ("shop", "shpo", 2, "config-unknown-key", "did you mean `shop`?"),
+        ("hunter2", "entities", 2, "service-invalid", "\"carts\""),
+        ("hunter2", "add", 2, "service-invalid", "carts.add"),
+        ("hunter2", "call", 2, "service-invalid", "shop.price"),
+        ("hunter2", "job", 2, "service-invalid", "singleton \"my job\""),
+        ("hunter2", "state", 2, "service-invalid", "\"Visits\""),
         ("hunter2", "refuse", 1, "setup-failed", "the till is locked"),
         ("hunter2", "panic", 1, "setup-failed", "the till is broken"),
         (
@@ -188,6 +193,9 @@ fn a_fault_of_the_program_ends_it_with_the_cause() {
             .unwrap_or_else(|| panic!("{text}"));
         assert_has(message, &[cause]);
         let files = fs::read_dir(&site.node().spec().data_dir).map_or(0, Iterator::count);
+        if exit == 2 {
+            says(&mut site.command("config check CONFIG"), 2);
+        }
         assert_eq!(files > 0, code == "node-failed", "{to}");
     }
 }
@@ -275,7 +283,11 @@ async fn the_program_serves_reloads_stops_and_is_restored() {
 
     site.harness.wipe(1).unwrap();
     let restore = "backup restore saved --ca tls --keep-certificates --config CONFIG";
-    says(&mut site.command(restore), 0);
+    let plan = says(&mut site.command(restore), 0);
+    assert!(
+        plan.contains("1 entity") && !plan.contains("topic elect"),
+        "{plan}"
+    );
     let client = site.start().await;
     assert_eq!(
         client.any_node().with_timeout(LIMIT).call(&Price).await.unwrap(),

@@ -68,6 +68,11 @@ pub(crate) fn setup(app: &mut App) -> Result<()> {
         "panic" => panic!("the till is broken"),
         "unreachable" => app.share_with::<()>(async { Err("the bank does not answer".into()) }),
         "fail" => app.task("till", async |_| Err("the till is empty".into())),
+        "entities" => drop(app.entities::<Cart>()),
+        "add" => drop(app.entities::<Cart>().on::<Add>().on::<Add>()),
+        "call" => app.serve(async |_: Price, _: Context| Ok(0)),
+        "job" => app.singleton("my job", async |_| Ok(())),
+        "state" => app.state("Visits", Visits::default()),
         _ => {}
     }
     app.share(shop);

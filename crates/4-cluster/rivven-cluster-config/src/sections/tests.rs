@@ -66,7 +66,7 @@ fn variables_override_the_file_and_take_the_type_and_spelling_of_their_field() {
         ("RIVVEN_SHOP__PASSWORD", "0123"),
         ("RIVVEN_SHOP__DATABASE__MAX_CONNECTIONS", "9"),
         ("RIVVEN_SHOP__DATABASE__READ_ONLY", "TRUE"),
-        ("RIVVEN_SHOPS__NAME", "other"),
+        ("RIVVEN_MAIL__NAME", "other"),
     ];
     let expected = Shop {
         name: "corner".into(),
@@ -188,6 +188,15 @@ fn a_mistake_names_its_place_and_its_field_and_shows_no_value() {
         shown.contains("RIVVEN_SHOP__PASWORD") && !shown.contains("hunter3"),
         "{shown}"
     );
+}
+
+#[test]
+fn a_variable_with_a_misspelt_section_is_refused() {
+    for text in [FILE, "cluster: { node_id: 1 }"] {
+        let error = shop(text, &[("RIVVEN_SHPO__NAME", "other")]).unwrap_err();
+        assert_eq!(error.kind(), ConfigErrorKind::UnknownKey);
+        assert!(error.to_string().contains("RIVVEN_SHPO__NAME"), "{error}");
+    }
 }
 
 #[test]

@@ -19,6 +19,9 @@ use crate::cli::{
 /// Earlier backups are loaded for a comparison until they add up to this size, so that a restore does not wait for long.
 const MAX_COMPARED_BYTES: u64 = 2 << 30;
 
+/// Start of the keys that hold the states of entities.
+const ENTITY_KEYS: &str = "rivven/entities/";
+
 /// Backup that was chosen from a directory.
 pub(crate) struct Chosen {
     pub(crate) saved: SavedBackup,
@@ -130,6 +133,11 @@ pub(crate) fn user_keys<'a>(
     wanted.map(|(key, entry)| (key, entry.value.as_ref()))
 }
 
+/// Keys of the stored entities.
+pub(super) fn entity_keys(content: &BackupContent) -> impl Iterator<Item = &str> {
+    user_keys(content, ENTITY_KEYS).map(|(key, _)| key)
+}
+
 /// Names of the topics, states and services in a backup.
 pub(super) fn parts(content: &BackupContent) -> BTreeSet<String> {
     let report = &content.report;
@@ -164,6 +172,7 @@ impl Chosen {
                 continue;
             };
             let keys = user_keys(&content, prefix.unwrap_or_default()).map(|(key, _)| key);
+            let keys = keys.chain(entity_keys(&content).filter(|_| prefix.is_none()));
             let mut keys = keys
                 .filter(|key| self.content.keys.get(key).is_none() && known_keys.insert((*key).to_owned()));
             let keys = keys

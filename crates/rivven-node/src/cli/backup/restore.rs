@@ -14,7 +14,7 @@ use rivven_types::{codes, internal::ShellCommand};
 use super::{
     directory::{Directory, Series, Versions},
     history::Fitting,
-    keys::{Chosen, parts, several_clusters, user_keys},
+    keys::{Chosen, entity_keys, parts, several_clusters, user_keys},
 };
 use crate::cli::{
     failure::Failure,
@@ -113,7 +113,8 @@ fn restore_keys(
     let origin = &args.records.proof.for_node(&file, args.keep_certificates)?;
     let key_count = user_keys(&chosen.content, "").count();
     let parts = parts(&chosen.content);
-    let is_empty = key_count == 0 && parts.is_empty();
+    let entity_count = entity_keys(&chosen.content).count();
+    let is_empty = key_count == 0 && entity_count == 0 && parts.is_empty();
     out.fields(serde_json::json!({ "file": file.to_string_lossy(), "taken_s": chosen.saved.taken_s, "is_plan": args.records.plan }));
     out.line(format_args!(
         "plan: restore the backup of {} from {}",
@@ -121,10 +122,7 @@ fn restore_keys(
         file.display()
     ));
     let (topics, others): (Vec<_>, Vec<_>) = parts.iter().partition(|part| part.starts_with("topic "));
-    let contents = [
-        counted(key_count as u64, "key"),
-        counted(topics.len() as u64, "topic"),
-    ];
+    let contents = counts(key_count, entity_count, topics.len());
     out.line(format_args!(
         "it has {}",
         joined(contents.iter().chain(others), ", ")
@@ -191,10 +189,24 @@ fn restore_keys(
         ));
     }
     let instead = if has_records { " instead" } else { "" };
-    out.line(format_args!(
-        "if no node has lost its records, run `rivven-node topic elect --all --reason restore`{instead}"
-    ));
+    if !topics.is_empty() {
+        out.line(format_args!(
+            "if no node has lost its records, run `rivven-node topic elect --all --reason restore`{instead}"
+        ));
+    }
     Ok(())
+}
+
+/// Numbers of the things in a backup, in words. Entities are left out if there are none.
+fn counts(keys: usize, entities: usize, topics: usize) -> Vec<String> {
+    let mut counts = vec![counted(keys as u64, "key")];
+    match entities {
+        0 => {}
+        1 => counts.push("1 entity".to_owned()),
+        _ => counts.push(format!("{entities} entities")),
+    }
+    counts.push(counted(topics as u64, "topic"));
+    counts
 }
 
 /// Says how the backups of records fit the chosen keys. Returns whether there are any.
