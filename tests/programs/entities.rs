@@ -8,6 +8,7 @@
 
 mod circles;
 mod manual;
+mod releases;
 mod repeats;
 
 use std::{fmt::Debug, future::pending, time::Duration};

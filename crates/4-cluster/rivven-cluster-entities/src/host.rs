@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `call` | takes one call from its arrival to its reply |
 //! | `claim` | fences a shard's earlier owners, and loads their receipts |
+//! | `trial` | refuses shards to a release that cannot read the stored states |
 //! | `writer` | stores the ledger's writes |
 //! | `upkeep` | drops idle entities, and deletes old receipts |
 
 pub(crate) mod call;
 pub(crate) mod claim;
+pub(crate) mod trial;
 pub(crate) mod upkeep;
 pub(crate) mod writer;
 

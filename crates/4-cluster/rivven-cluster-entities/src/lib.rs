@@ -50,6 +50,7 @@ use self::{
         Host,
         call::Action,
         claim::{Owned, Owner},
+        trial::AskReadable,
         upkeep, writer,
     },
     program::EntityType,
@@ -70,6 +71,16 @@ impl EntityHosts {
         router.register::<AskWait, _, _>(move |_, call| {
             let host = lock(&asked).get(&*call.name).and_then(Weak::upgrade);
             ready(Ok(host.and_then(|host| host.wait_of(&call))))
+        });
+        router.serve(AskReadable, &hosts, |hosts, name: String| {
+            let host = lock(&hosts).get(name.as_str()).and_then(Weak::upgrade);
+            async move {
+                let Some(host) = host else {
+                    return Ok(0);
+                };
+                let sample = host.sample(Consistency::Stale).await;
+                Ok(sample.map_or(0, |sample| sample.readable))
+            }
         });
         router.serve(AskMark, &node.raft, |raft, ()| async move {
             let read = raft.read(Consistency::Stale, RaftHandle::DEFAULT_TIMEOUT, |state| {
@@ -106,6 +117,12 @@ impl EntityHosts {
             .map_err(|cause| StartError::InvalidService {
                 message: format!("entities {name:?}: {cause}"),
             })?;
+        if lock(&self.hosts).contains_key(name) {
+            let message = format!(
+                "entities {name:?}: this node serves the type already; add it once, with all its calls"
+            );
+            return Err(StartError::InvalidService { message });
+        }
         let host = Arc::new(Host::new(entities, &self.node, requester.clone()));
         let set = shards.serve(requester, name, entities.shards, Owner(Arc::clone(&host)))?;
         lock(&self.hosts).insert(name, Arc::downgrade(&host));

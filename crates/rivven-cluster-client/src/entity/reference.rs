@@ -179,10 +179,31 @@ impl Address {
                     Err(Explanation::new(codes::RECEIPT_EXPIRED, cause).into())
                 }
                 // An earlier run of the calling handler may have made this call.
-                Err(error) if head.is_repeat => Err(error.explain().with_outcome(true).into()),
-                Err(error) => Err(error.into()),
+                Err(error) if head.is_repeat => Err(self.explain(spec, &error).with_outcome(true).into()),
+                Err(error) => Err(self.explain(spec, &error).into()),
             }
         })
+    }
+
+    /// Explains the error of a call. If the nodes lack the type or the call, it says how a program adds them.
+    fn explain(&self, spec: CallSpec, error: &CallError) -> Explanation {
+        let mut explanation = error.explain();
+        let name = self.name;
+        if error.code() == codes::UNKNOWN_METHOD {
+            explanation.cause = format!(
+                "the owner of the entities {name:?} has no handler for the call {:?}",
+                spec.name
+            );
+            return explanation
+                .with_remedy("check that all nodes run a release that adds it with `.on::<C>()`");
+        }
+        if error.code() == codes::UNKNOWN_TOPIC {
+            explanation.cause = format!("no node serves the entities {name:?}");
+            return explanation.with_remedy(
+                "check that the nodes add the type with `app.entities::<E>()` or `serve_entities`",
+            );
+        }
+        explanation
     }
 
     async fn new_head(&self) -> Head {

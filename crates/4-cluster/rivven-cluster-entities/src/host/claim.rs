@@ -40,6 +40,7 @@ impl ShardOwner for Owner {
             claiming: Mutex::default(),
         };
         lock(&self.0.books).ledger.release(owned.number());
+        Box::pin(self.0.check_release()).await?;
         self.0.claim(&owned).await?;
         Ok(owned)
     }
