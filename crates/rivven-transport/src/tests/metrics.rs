@@ -148,14 +148,15 @@ async fn both_ends_of_a_call_are_counted_by_peer_class_and_outcome() {
     sums.check("rivven_transport_served_total 1 raft rejected", 1.0);
     sums.check("rivven_transport_served_total 1 raft given-up", 1.0);
     sums.check("rivven_transport_served_seconds 1 raft", 3.0);
-    // An encoded string has one byte for its length. Requests and responses are counted at both ends.
+    // An encoded string has one byte for its length, and a response ends with four bytes of a checksum. Requests and
+    // responses are counted at both ends.
     sums.check("rivven_transport_sent_bytes_total 2 raft", 3.0 * 7.0 + 7.0 + 5.0);
-    sums.check("rivven_transport_received_bytes_total 2 raft", 3.0 * 7.0);
+    sums.check("rivven_transport_received_bytes_total 2 raft", 3.0 * 11.0);
     sums.check(
         "rivven_transport_received_bytes_total 1 raft",
         3.0 * 7.0 + 7.0 + 5.0,
     );
-    sums.check("rivven_transport_sent_bytes_total 1 raft", 3.0 * 7.0);
+    sums.check("rivven_transport_sent_bytes_total 1 raft", 3.0 * 11.0);
     drop((one, two));
 }
 
