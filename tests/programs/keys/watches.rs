@@ -192,7 +192,7 @@ fn every_watch_is_a_stream_that_can_also_be_awaited() {
         assert_eq!(chiefs.next().await, Some(true));
 
         node.partitions()
-            .create_topic("orders", TopicSpec::new(1))
+            .create_topic("orders", TopicSpec::new(1).replication_factor(1))
             .await
             .unwrap();
         let leaders = client.watch_assignments("orders").await.unwrap();
