@@ -52,7 +52,7 @@ async fn a_restricted_client_needs_a_grant_to_call_to_read_and_to_delete() {
         (
             "caller",
             [CALL, DELETE],
-            ["ok", "key-not-granted", "key-not-granted"],
+            ["ok", "query-refused", "key-not-granted"],
         ),
         ("owner", [STATE, DELETE], ["method-not-granted", "ok", "ok"]),
     ] {
