@@ -135,7 +135,7 @@ fn an_alias_is_no_unknown_field() {
     );
     check(OLD, |value: &mut Renamed| value.new = None, r#"{"v":2}"#);
     let many = format!("[{}]", vec![OLD; 1_000].join(","));
-    let next = changed(many, |all: &mut Vec<Renamed>| drop(all.pop())).unwrap();
+    let next = changed(many, |all: &mut Vec<Renamed>| all.truncate(999)).unwrap();
     assert_eq!(next.matches(r#"{"new":{"n":1,"u":1},"v":2}"#).count(), 999);
 }
 
