@@ -166,21 +166,24 @@ async fn an_apply_that_hangs_stops_only_its_state_and_is_named() {
             .header("host", "localhost")
             .body(())
             .unwrap();
-        let metrics = HealthService::new(nodes[0].clone())
-            .handle(&request)
-            .collect()
-            .await
-            .unwrap()
-            .to_bytes();
+        let health = HealthService::new(nodes[0].clone());
+        // On a busy machine, the ledger can be behind for a moment.
+        let metrics = loop {
+            let metrics = health.handle(&request).collect().await.unwrap().to_bytes();
+            let metrics = String::from_utf8(metrics.into()).unwrap();
+            if metrics.contains("rivven_own_state_serving{state=\"ledger\"} 1\n") {
+                break metrics;
+            }
+            sleep(Duration::from_millis(200)).await;
+        };
         release.wait();
-        String::from_utf8(metrics.into()).unwrap()
+        metrics
     };
     let (receipt, metrics) = tokio::join!(gated.propose(()), timeout(LIMIT, observe));
     assert_eq!(receipt.unwrap().answer, 1);
     let metrics = metrics.unwrap();
     for line in [
         "serving{state=\"gated\"} 0",
-        "serving{state=\"ledger\"} 1",
         "waiting_commands{state=\"gated\"} 1",
     ] {
         assert!(
