@@ -1,7 +1,7 @@
 //! Codes of typed keys and their values.
 
 codes! {
-    OF_VALUES = "typed keys";
+    OF_VALUES = "typed-keys";
 
     VALUE_NOT_DECODABLE = "value-not-decodable", Conflict {
         "the stored value is not the JSON of the type that the program has asked for. The value is unchanged"
