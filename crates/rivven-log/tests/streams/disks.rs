@@ -78,7 +78,7 @@ async fn a_follower_whose_disk_has_hung_takes_over_from_a_lost_leader_with_every
         map.partition("log", 0)?.suspended().eq([hung]).then_some(())
     };
     tokio::select! {
-        offset = log.append(record(10)) => panic!("one disk has acknowledged {offset:?}"),
+        Ok(offset) = log.append(record(10)) => panic!("one disk has acknowledged {offset:?}"),
         () = until("the hung replica is suspended", is_suspended) => {}
     }
     rig.kill(leader).await;
