@@ -247,6 +247,13 @@ impl Cluster {
         self.0.monitor.status()
     }
 
+    /// Reason why this running member has had no sign of a quorum for longer than an election takes.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn no_quorum(&self) -> Option<String> {
+        self.raft().get()?.no_quorum()
+    }
+
     /// Watches [`Self::status`]: leader, term, role, indexes, membership, problems.
     #[must_use]
     pub fn watch(&self) -> ClusterWatch {

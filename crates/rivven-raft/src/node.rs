@@ -259,6 +259,17 @@ impl<S: StateMachine> RaftNode<S> {
         self.inner().status()
     }
 
+    /// [`RaftStatus::no_quorum`], at a cost that each request can afford.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn no_quorum(&self) -> Option<String> {
+        let source = &self.inner().source;
+        match source.confirmed_leader() {
+            Ok(Some(_)) => None,
+            Ok(None) | Err(_) => source.status().no_quorum,
+        }
+    }
+
     /// Ages of the last heartbeat or append that each other member has answered, if this node leads. Without the
     /// members that have answered none since the election. A member whose disk is slow or full may answer late or
     /// never.

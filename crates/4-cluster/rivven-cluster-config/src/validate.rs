@@ -119,6 +119,9 @@ pub struct CheckedConfig {
     pub renewal: Renewal,
     /// Time after expiry in which certificates are renewed.
     pub renewable_for: Duration,
+    /// Address at which other machines reach the HTTP API, if they can. The host is unspecified if the node advertises
+    /// none.
+    pub api_address: Option<PeerAddr>,
     /// Permissions of HTTP requests without a credential.
     pub anonymous: crate::AnonymousAccess,
     /// See [`ClusterConfig::max_client_connections`].
@@ -208,6 +211,7 @@ impl CheckedConfig {
         }
         let shareable_yaml = shareable::to_yaml(&full);
         let compared = agreement::compared(&full);
+        let api_address = api_address(&full);
         let data_dir = full.data_dir.unwrap_or_default();
         let has_records = full.records.enabled == Some(true);
         let records_dir = full
@@ -225,6 +229,7 @@ impl CheckedConfig {
             provider,
             name_template,
             renewal: full.tls.renewal,
+            api_address,
             anonymous: full.admin.anonymous,
             renewable_for: full
                 .tls
@@ -420,6 +425,20 @@ fn gossip_address(ip: IpAddr, config: &ClusterConfig) -> Option<PeerAddr> {
         return Some(SocketAddr::new(ip, port).into());
     }
     with_port(config.advertise_address.as_ref()?, port)
+}
+
+/// Address of the HTTP API for clients. One on loopback counts only in a cluster on one machine.
+fn api_address(full: &ClusterConfig) -> Option<PeerAddr> {
+    let api = full.admin.address;
+    if api.port() == 0 || (api.ip().is_loopback() && !full.bind_address.ip().is_loopback()) {
+        return None;
+    }
+    // The certificate names the advertised host.
+    let is_on_advertised_host = api.ip().is_unspecified() || api.ip() == full.bind_address.ip();
+    match full.advertise_address.as_ref().filter(|_| is_on_advertised_host) {
+        Some(advertised) => with_port(advertised, api.port()),
+        None => Some(api.into()),
+    }
 }
 
 /// Rule by which a checked configuration determines the founders.

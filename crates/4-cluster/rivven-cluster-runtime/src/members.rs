@@ -1,5 +1,6 @@
 //! [`Members`]: the cluster members as seen by this node's failure detector.
 
+mod api_address;
 pub(super) mod changes;
 mod connect;
 mod peer_check;
@@ -38,6 +39,8 @@ pub struct Member {
     pub state: &'static str,
     /// Gossip address.
     pub address: String,
+    /// Host and port of its HTTP API, by its setting `admin.address`. `None` if only its own machine reaches the API.
+    pub api_address: Option<String>,
     /// Id of its data directory.
     pub instance_id: String,
     /// Number of times that the data directory was started.
@@ -79,6 +82,7 @@ fn member(view: &MemberView) -> Member {
             MemberState::Left => "left",
         },
         address: view.addr.to_string(),
+        api_address: api_address::decode(&view.meta, view.addr.ip()).map(String::from),
         instance_id: view.instance.to_string(),
         boot_epoch: view.boot_epoch.0,
         incarnation: view.incarnation.refutations(),

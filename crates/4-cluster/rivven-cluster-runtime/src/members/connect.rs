@@ -11,7 +11,7 @@ use rivven_transport::{
 };
 use tokio::sync::watch;
 
-use super::{peer_check::PeerCheck, ring_meta::RingMeta};
+use super::{api_address, peer_check::PeerCheck, ring_meta::RingMeta};
 use crate::{
     StartError,
     context::{Context, OpenedParts},
@@ -130,7 +130,10 @@ fn gossip(
         .identity(local.clone())
         .key(keyring.keys())
         .streams(transport.clone(), router.clone())
-        .meta(RingMeta::of(config).encode());
+        .meta(api_address::encode(
+            RingMeta::of(config),
+            config.api_address.as_ref(),
+        ));
     match &config.gossip_advertise {
         Some(addr) => builder.advertise(addr.clone()),
         None => builder,

@@ -32,13 +32,19 @@ impl RingMeta {
 
     /// Returns `None` for the format of another release, and for a member whose metadata has not arrived.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        Self::split(bytes).map(|(ring, _)| ring)
+    }
+
+    /// Like [`Self::decode`], and also returns the rest of the metadata.
+    pub(super) fn split(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let (version, rest) = bytes.split_first()?;
         let (spec, rest) = rest.split_first_chunk()?;
         let (virtual_nodes, rest) = rest.split_first_chunk()?;
-        (*version == VERSION && rest.is_empty()).then(|| Self {
+        let ring = Self {
             spec: u16::from_le_bytes(*spec),
             virtual_nodes: u32::from_le_bytes(*virtual_nodes),
-        })
+        };
+        (*version == VERSION).then_some((ring, rest))
     }
 }
 
@@ -54,12 +60,7 @@ mod tests {
         };
         assert_eq!(meta.encode(), [0, 1, 0, 128, 0, 0, 0]);
         assert_eq!(RingMeta::decode(&meta.encode()), Some(meta));
-        for other in [
-            &[][..],
-            &[0],
-            &[1, 1, 0, 128, 0, 0, 0],
-            &[0, 1, 0, 128, 0, 0, 0, 0],
-        ] {
+        for other in [&[][..], &[0], &[1, 1, 0, 128, 0, 0, 0], &[0, 1, 0, 128, 0, 0]] {
             assert_eq!(RingMeta::decode(other), None, "{other:?}");
         }
     }

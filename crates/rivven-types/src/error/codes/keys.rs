@@ -211,6 +211,11 @@ codes! {
          `election`, and `wait_ms` over HTTP"
             => "try again later, or wait longer",
     }
+    LOCK_NOT_HELD = "lock-not-held", Conflict {
+        "the lease in a release over HTTP neither holds the lock nor waits for it"
+            => "ignore this if the request repeats a release without an answer. Otherwise the lock was lost \
+                earlier, or belongs to another lease",
+    }
     LOCK_LOST = "lock-lost", Conflict {
         "another contender may now hold the lock, lead the election, or run the job of the singleton. \
          Either no renewal was confirmed within the time to live, or the key of the lock was deleted"
