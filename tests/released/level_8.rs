@@ -187,8 +187,7 @@ async fn a_backup_of_records_of_release_0_1_4_is_restored() {
     let backups = Backups::from(&node);
     let refused = backups.restore(unchecked, &[], &Progress::default()).await;
     assert_eq!(refused.unwrap_err().code(), "backup-authority-unusable");
-    selection.authorities = Some(node.identity().authorities());
-    selection.accepts_unsigned = true;
+    selection.accepts_any_signer = true;
     check_restored_records(&node, Archive::open(&saved, &selection).unwrap()).await;
     node.shutdown().await;
 }

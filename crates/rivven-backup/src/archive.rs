@@ -17,7 +17,7 @@ use crate::{
         reader::{self, DirectoryReader},
     },
     error::ArchiveError,
-    manifest::{Chunk, Manifest, SavedTopic, count},
+    manifest::{Chunk, FORMAT, Manifest, SavedTopic, count},
     omission::{self, Compared, Omission},
     progress::Progress,
     stream::StreamReader,
@@ -39,9 +39,8 @@ pub struct Selection {
     /// If set, only a backup is read that a node or an operator under these authorities has signed. A stream shows that
     /// only at its end. A restore needs them, unless [`Self::accepts_any_signer`] is set.
     pub authorities: Option<Authorities>,
-    /// Whether data that no signature covers is read too. A signature that exists is still checked. Default `false`.
-    pub accepts_unsigned: bool,
-    /// Whether the backup may be restored without [`Self::authorities`], because they are lost. Default `false`.
+    /// Whether the backup may be restored without [`Self::authorities`], because they are lost or it is unsigned.
+    /// Default `false`.
     pub accepts_any_signer: bool,
     /// Whether a topic is read from an earlier backup if files of the selected one are missing or short, as in a copy
     /// that was made during a save. [`Archive::skipped`] then names them. Default `false`.
@@ -70,6 +69,9 @@ enum Source {
 }
 
 impl Archive {
+    /// First bytes of a stream.
+    pub const STREAM_START: &[u8] = FORMAT.as_bytes();
+
     /// Opens a directory that [`Backups::save`](crate::Backups::save) has written.
     ///
     /// # Errors
@@ -77,7 +79,6 @@ impl Archive {
     pub fn open(dir: &Path, selection: &Selection) -> Result<Self, ArchiveError> {
         let mut layout = Layout::of(dir);
         layout.authorities.clone_from(&selection.authorities);
-        layout.accepts_unsigned = selection.accepts_unsigned;
         let all = layout.expected_manifests()?;
         let mut names = all.clone();
         if let Some(number) = selection.backup {
@@ -99,7 +100,7 @@ impl Archive {
         if selection.skips_unfinished {
             skipped.extend(replace_unfinished(&layout, &all, &mut manifest.topics));
         }
-        if selection.authorities.is_some() && !selection.accepts_unsigned {
+        if selection.authorities.is_some() {
             manifest
                 .topics
                 .iter()
@@ -132,12 +133,7 @@ impl Archive {
                 "numbered backups, as a directory has",
             ));
         }
-        let (reader, manifest) = StreamReader::begin(
-            input,
-            name,
-            selection.authorities.clone(),
-            selection.accepts_unsigned,
-        )?;
+        let (reader, manifest) = StreamReader::begin(input, name, selection.authorities.clone())?;
         Ok(Self {
             manifest: selection.choose(name, [Ok(manifest)])?,
             until_ms: selection.until_ms,

@@ -164,7 +164,7 @@ explain! {
         Self::NotSigned { path, cause } =>
             BACKUP_NOT_SIGNED("{}: {cause}, as when a release before 0.1.5 has saved it", path.display())
             remedy(
-                "restore it with --unsigned only if you trust the files. The next backup signs all \
+                "restore it with --any-signer only if you trust the files. The next backup signs all \
                  records, if a second copy of them takes at most half of the free space",
             ),
         Self::NoAuthority => BACKUP_AUTHORITY_UNUSABLE("nothing checks who wrote the backup")

@@ -99,7 +99,6 @@ pub(crate) struct StreamReader {
     position: u64,
     /// Set if the origin is checked.
     authorities: Option<Authorities>,
-    accepts_unsigned: bool,
     cluster_id: String,
     digest: Sha256,
 }
@@ -109,7 +108,6 @@ impl StreamReader {
         input: Box<dyn Read + Send>,
         name: &Path,
         authorities: Option<Authorities>,
-        accepts_unsigned: bool,
     ) -> Result<(Self, Manifest), ArchiveError> {
         let mut reader = Self {
             input,
@@ -117,7 +115,6 @@ impl StreamReader {
             checksum: 0,
             position: 0,
             authorities,
-            accepts_unsigned,
             cluster_id: String::new(),
             digest: Sha256::default(),
         };
@@ -147,9 +144,7 @@ impl StreamReader {
                 .map(Some)
                 .map_err(|_| self.damaged("a frame is malformed"));
         }
-        if let Some(authorities) = &self.authorities
-            && (signature.is_some() || !self.accepts_unsigned)
-        {
+        if let Some(authorities) = &self.authorities {
             let digest = std::mem::take(&mut self.digest);
             let signed = signature.map(|signature| Signed::check(signature, digest, Some(authorities)));
             let signed = signed

@@ -32,8 +32,6 @@ pub(crate) struct Layout {
     pub(crate) root: PathBuf,
     /// If set, a manifest is read only if a node or an operator under these authorities has signed it.
     pub(crate) authorities: Option<Authorities>,
-    /// Whether data without a signature is read despite `authorities`.
-    pub(crate) accepts_unsigned: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,7 +86,6 @@ impl Layout {
         Self {
             root: root.to_owned(),
             authorities: None,
-            accepts_unsigned: false,
         }
     }
 
@@ -164,7 +161,7 @@ impl Layout {
     pub(crate) fn manifest(&self, name: ManifestName) -> Result<Manifest, ArchiveError> {
         let authorities = self.authorities.as_ref();
         let (manifest, signed) = self.signed_manifest(name, authorities)?;
-        if let Some(authorities) = authorities.filter(|_| signed.is_some() || !self.accepts_unsigned) {
+        if let Some(authorities) = authorities {
             require(
                 signed.as_ref(),
                 &manifest.cluster_id,

@@ -185,7 +185,7 @@ impl FileReader {
             },
         };
         // Only the digest of the whole file proves the origin of its batches.
-        let from = if layout.authorities.is_some() && !layout.accepts_unsigned {
+        let from = if layout.authorities.is_some() {
             self.file.offsets.start
         } else {
             from

@@ -73,23 +73,6 @@ fn only_nodes_and_operators_of_the_authority_are_accepted() {
 }
 
 #[test]
-fn accepting_unsigned_backups_accepts_no_stranger() {
-    let node = identity(&authority(), &Subject::Node(1));
-    let selection = Selection {
-        authorities: Some(node.authorities()),
-        accepts_unsigned: true,
-        ..Selection::default()
-    };
-    let opens = |signer: Option<&NodeIdentity>| {
-        let dir = tempfile::tempdir().unwrap();
-        save(dir.path(), signer, 100, 0..2);
-        Archive::open(dir.path(), &selection).and_then(batches).is_ok()
-    };
-    assert!(opens(None) && opens(Some(&node)));
-    assert!(!opens(Some(&identity(&authority(), &Subject::Node(1)))));
-}
-
-#[test]
 fn a_changed_manifest_with_a_right_checksum_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let node = identity(&authority(), &Subject::Node(1));

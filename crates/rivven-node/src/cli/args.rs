@@ -29,6 +29,15 @@ use crate::client::{AdminClient, ClientError, Mount, may_name_token};
 /// Cluster to ask.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AskArgs {
+    #[command(flatten)]
+    http: HttpArgs,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+/// HTTP API to ask in place of the cluster of [`ServerArgs`].
+#[derive(Clone, Debug, Default, Args)]
+pub(crate) struct HttpArgs {
     /// Address of the node's HTTP API. Default: 127.0.0.1:9640, unless a cluster is chosen in another way.
     ///
     /// The other ways are --server and --tls-dir, their environment variables, and a saved context (see
@@ -43,8 +52,12 @@ pub(crate) struct AskArgs {
     /// The file can be a copy of the node's admin.token, or hold a token that `token create` has printed.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["server", "tls_dir", "context"])]
     admin_token: Option<PathBuf>,
-    #[command(flatten)]
-    server: ServerArgs,
+}
+
+impl HttpArgs {
+    pub(crate) const fn is_given(&self) -> bool {
+        self.admin.is_some() || self.admin_token.is_some()
+    }
 }
 
 /// Cluster to ask for a change.
@@ -66,7 +79,7 @@ impl AskArgs {
     /// Returns a client for requests that change nothing. It reads the token file that the node names only if the node
     /// wants a token. Call it in a runtime.
     pub(crate) fn client(&self) -> Result<AdminClient, Failure> {
-        let client = match (self.target()?, &self.admin_token) {
+        let client = match (self.target()?, &self.http.admin_token) {
             (Target::Http(address), None) => self.http_client(address).with_named_token(),
             (Target::Http(address), Some(path)) => with_token(self.http_client(address), path)?,
             (Target::Https(address, tls), _) => AdminClient::https(address, tls),
@@ -77,28 +90,27 @@ impl AskArgs {
 
     /// Saved context that supplies the addresses of the cluster, if one does.
     pub(crate) fn context(&self) -> Option<UsedContext> {
-        let is_chosen = self.admin.is_none() && self.admin_token.is_none();
-        self.server.used_context().filter(|_| is_chosen)
+        self.server.used_context().filter(|_| !self.http.is_given())
     }
 
     fn http_client(&self, address: SocketAddr) -> AdminClient {
-        let is_plain = self.admin.as_ref().is_some_and(|admin| admin.is_plain);
+        let is_plain = self.http.admin.as_ref().is_some_and(|admin| admin.is_plain);
         AdminClient::new(address).with_plain_http(is_plain)
     }
 
     fn mount(&self) -> Option<Mount> {
-        self.admin.as_ref()?.mount.clone()
+        self.http.admin.as_ref()?.mount.clone()
     }
 
     fn target(&self) -> Result<Target, Failure> {
-        match &self.admin {
-            Some(admin) if admin.is_tls && self.admin_token.is_some() => {
+        match &self.http.admin {
+            Some(admin) if admin.is_tls && self.http.admin_token.is_some() => {
                 let cause = "over HTTPS, a certificate replaces the token";
                 let remedy = "leave out --admin-token, and name a certificate with --tls-dir";
                 return Err(Failure::new(codes::ADMIN_TOKEN_UNUSABLE, cause).with_remedy(remedy));
             }
             Some(admin) => return self.http(admin),
-            None if self.admin_token.is_some() => return Ok(Target::Http(LOCAL_ADMIN)),
+            None if self.http.admin_token.is_some() => return Ok(Target::Http(LOCAL_ADMIN)),
             None => {}
         }
         let config = self.server.config()?;
@@ -127,13 +139,18 @@ impl AskArgs {
 
 impl ChangeArgs {
     /// Asks the cluster of `server`, or else the node on this machine.
-    pub(crate) const fn of(server: ServerArgs) -> Self {
+    pub(crate) fn of(server: ServerArgs) -> Self {
         let asked = AskArgs {
-            admin: None,
-            admin_token: None,
+            http: HttpArgs::default(),
             server,
         };
         Self { asked }
+    }
+
+    /// Asks the API of `http`, if that names one.
+    pub(crate) fn with_http(mut self, http: HttpArgs) -> Self {
+        self.asked.http = http;
+        self
     }
 
     /// Runs `ask` with a client that may change the chosen cluster.
@@ -192,7 +209,7 @@ impl ChangeArgs {
             Target::Quic(config) => return AdminClient::remote(&config).map_err(unusable_certificate),
         };
         let client = self.asked.http_client(address).with_mount(mount);
-        let path = match &self.asked.admin_token {
+        let path = match &self.asked.http.admin_token {
             None if may_name_token(address) => client.token_file().await?,
             path => path.clone(),
         };

@@ -2,5 +2,7 @@
 
 pub(crate) mod check;
 pub(crate) mod idle;
+pub(super) mod members;
 pub(super) mod owner;
+pub(crate) mod recover;
 pub(crate) mod reset;

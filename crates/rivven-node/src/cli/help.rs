@@ -30,9 +30,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Records", &["produce", "consume", "group"]),
     (
         "Back up and repair",
-        &[
-            "backup", "snapshot", "records", "recover", "reset", "check", "store", "state", "idle",
-        ],
+        &["backup", "recover", "reset", "check", "store", "state", "idle"],
     ),
     ("Use this program", &["context", "completions", "help"]),
 ];
@@ -82,23 +80,6 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
         &[
             "topic trim orders --before 7d",
             "topic trim orders --partition 2 --before 1500",
-        ],
-    ),
-    (
-        "records save",
-        &[
-            "records save /mnt/backups/records --keep 7",
-            "records save - orders > orders.records",
-        ],
-    ),
-    ("records list", &["records list /mnt/backups/records"]),
-    ("records verify", &["records verify /mnt/backups/records"]),
-    (
-        "records restore",
-        &[
-            "records restore /mnt/backups/records",
-            "records restore /mnt/backups/records orders --as orders-old --until 2026-12-24T18:00",
-            "records restore /mnt/backups/records --fill",
         ],
     ),
     ("config check", &["config check node1.yaml"]),
@@ -211,10 +192,18 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
         &[
             "backup save /mnt/backups --keep 7 --every 1d",
             "backup save /mnt/backups --keep 7 --plan",
+            "backup save monday.backup --only keys",
+            "backup save - orders > orders.records",
         ],
     ),
     ("backup list", &["backup list /mnt/backups"]),
-    ("backup verify", &["backup verify /mnt/backups --ca certs"]),
+    (
+        "backup verify",
+        &[
+            "backup verify /mnt/backups --ca certs",
+            "backup verify monday.backup",
+        ],
+    ),
     (
         "backup restore",
         &[
@@ -222,15 +211,6 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
             "backup restore /mnt/backups",
             "backup restore /mnt/backups orders --as orders-old --until 2026-12-24T18:00",
         ],
-    ),
-    (
-        "snapshot save",
-        &["snapshot save monday.backup", "snapshot save - > monday.backup"],
-    ),
-    ("snapshot verify", &["snapshot verify monday.backup"]),
-    (
-        "snapshot restore",
-        &["snapshot restore monday.backup --ca certs --config node1.yaml --tls-dir new-certs/node-1"],
     ),
     ("store check", &["store check records"]),
     (

@@ -17,7 +17,6 @@ mod partitions;
 mod paths;
 mod run;
 mod runtime;
-mod snapshot;
 mod status;
 mod store;
 mod streams;
@@ -51,6 +50,7 @@ use self::{
     context::ContextCommand,
     data_dir::{
         check, idle,
+        recover::{self, RecoverArgs},
         reset::{self, ResetArgs},
     },
     explain::ExplainArgs,
@@ -65,10 +65,6 @@ use self::{
         topic::{self, TopicCommand},
     },
     run::config,
-    snapshot::{
-        SnapshotCommand,
-        recover::{self, RecoverArgs},
-    },
     status::{
         StatusArgs,
         debug::{self, DebugArgs},
@@ -79,7 +75,6 @@ use self::{
         consume::{self, ConsumeArgs},
         group::{self, GroupCommand},
         produce::{self, ProduceArgs},
-        records::{self, RecordsCommand},
     },
     token::TokenCommand,
 };
@@ -192,15 +187,9 @@ enum Command {
     /// states.
     #[command(subcommand)]
     State(StateCommand),
-    /// Save, list, verify and restore backups of all data, in one directory.
+    /// Save, list, verify and restore backups.
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Save, verify and restore backups of keys and states.
-    #[command(subcommand)]
-    Snapshot(SnapshotCommand),
-    /// Save, verify and restore backups of topics: their records and consumer offsets.
-    #[command(subcommand)]
-    Records(RecordsCommand),
     Recover(RecoverArgs),
     Reset(ResetArgs),
     /// Verify all data of a stopped node. Changes nothing.
@@ -214,7 +203,7 @@ enum Command {
     Store(StoreCommand),
     /// Keep a container alive without running a node, so that you can repair its volume.
     ///
-    /// The command only waits for SIGTERM. Meanwhile you can run `snapshot restore`, `recover` or `check` in the
+    /// The command only waits for SIGTERM. Meanwhile you can run `backup restore`, `recover` or `check` in the
     /// container.
     Idle,
     /// List, create, change and delete topics, and elect leaders for leaderless partitions.
@@ -298,15 +287,20 @@ fn run_process(setup: Setup<'_>) -> ExitCode {
             end(result, out.finish())
         }
         Err(error) if error.use_stderr() => {
+            let hint = backup::hint_for(&error);
+            let has_hint = hint.is_some();
+            let failure = hint.unwrap_or_else(|| Failure::from(&error));
             if typed::asks_for_json(std::env::args_os()) {
                 let mut out = Output::stdout(Format::Json);
-                out.failure(&Failure::from(&error));
+                out.failure(&failure);
                 // Standard error and the exit code report the failure even if this is lost.
                 let _ = out.finish();
             }
             // The parser quotes a wrong argument unescaped.
-            if std::env::args_os().any(|word| word.to_string_lossy().contains(output::is_unprintable)) {
-                return end(Err(Failure::from(&error)), Ok(()));
+            if has_hint
+                || std::env::args_os().any(|word| word.to_string_lossy().contains(output::is_unprintable))
+            {
+                return end(Err(failure), Ok(()));
             }
             error.exit()
         }
@@ -354,8 +348,6 @@ fn run_command(command: Command, setup: Setup<'_>, out: &mut Output) -> Result<(
         Command::State(command) => state::run(command, out),
         Command::Feature(command) => feature::run(command, out),
         Command::Backup(command) => backup::run(command, out),
-        Command::Snapshot(command) => snapshot::run(command, out),
-        Command::Records(command) => records::run(command, out),
         Command::Recover(args) => recover::run(args, out),
         Command::Reset(args) => reset::run(&args, out),
         Command::Check { data_dir } => check::run(&data_dir, out),

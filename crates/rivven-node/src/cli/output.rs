@@ -23,7 +23,7 @@ use self::{
 };
 use super::{failure::Failure, name};
 
-pub(crate) use self::escape::{is_unprintable, printable, printable_lines};
+pub(crate) use self::escape::{is_unprintable, printable, printable_lines, shown};
 
 /// Version of the JSON of all commands. Fields may be added without changing it.
 const FORMAT_VERSION: u32 = 1;

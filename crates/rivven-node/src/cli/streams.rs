@@ -4,5 +4,4 @@ pub(crate) mod consume;
 pub(crate) mod group;
 mod place;
 pub(crate) mod produce;
-pub(crate) mod records;
 pub(crate) mod trim;

@@ -90,7 +90,7 @@ fn a_path_that_begins_with_a_tilde_is_refused() {
     for words in [
         "x run --dev --data-dir=PATH",
         "x cert init --nodes 1 --out=PATH",
-        "x snapshot save PATH",
+        "x backup save PATH",
     ] {
         parse(&words.replace("PATH", "./~/x")).unwrap();
         let error = parse(&words.replace("PATH", "~/x")).unwrap_err().to_string();

@@ -21,7 +21,7 @@ pub(crate) struct Directory {
 
 /// Backups of one schedule or job.
 pub(super) struct Series {
-    /// `None` for a directory of `records save`.
+    /// `None` for a directory of `backup save --only records`.
     pub(super) cluster: Option<String>,
     /// Backups of keys, the oldest first.
     pub(super) keys: Vec<SavedBackup>,

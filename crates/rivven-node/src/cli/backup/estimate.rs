@@ -8,10 +8,10 @@ use rivven_log::{LogClient, LogError, PartitionLog};
 use rivven_types::internal::size;
 use serde_json::json;
 
+use super::{records::common::Session, save::JobArgs};
 use crate::cli::{
     failure::Failure,
     output::{Output, table},
-    streams::records::{common::Session, save::JobArgs},
 };
 
 const DAY: Duration = Duration::from_hours(24);

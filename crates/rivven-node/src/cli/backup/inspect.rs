@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use rivven_backup::SavedTopic;
+use rivven_backup::{Progress, Selection};
 use rivven_cluster::{
     identity::date_text,
     lifecycle::{BackupRun, SavedBackup},
@@ -13,13 +13,17 @@ use rivven_types::{codes, internal::size};
 use serde::Serialize;
 use serde_json::json;
 
-use super::directory::{Directory, Series};
+use super::{
+    directory::{Directory, Series},
+    input::{Stream, is_stream, temporary_file},
+    records::common::{TopicRow, show_topics, with_progress},
+    report,
+};
 use crate::cli::{
     args::origin::OriginArgs,
     failure::Failure,
-    output::{Output, counted, joined, or_dash, printable, remark, table},
+    output::{Output, counted, joined, or_dash, printable, remark, shown, table},
     status::text::ago,
-    streams::records::common::with_progress,
 };
 
 /// Versions of the keys, or of one state, service or topic.
@@ -37,10 +41,38 @@ struct Listed<'a> {
     cluster_id: Option<&'a str>,
     keys: &'a [SavedBackup],
     records_dir: Option<&'a Path>,
+    /// Backups of records, the oldest first.
+    backups: Vec<ListedRecords>,
     data: Vec<Row>,
 }
 
-pub(super) fn list(dir: &Path, out: &mut Output) -> Result<(), Failure> {
+#[derive(Serialize)]
+struct ListedRecords {
+    /// Number that `--backup` takes.
+    number: u64,
+    is_other_history: bool,
+    topics: Vec<TopicRow>,
+    /// Reason why the manifest cannot be read.
+    damage: Option<String>,
+}
+
+pub(super) fn list(path: &Path, out: &mut Output) -> Result<(), Failure> {
+    if !is_stream(path) {
+        return list_directory(path, out);
+    }
+    let stream = Stream::open(path)?;
+    if !stream.has_records() {
+        return verify_keys(path, stream, &OriginArgs { ca: None }, out);
+    }
+    let archive = stream.into_records(&Selection::default())?;
+    let topics = Vec::from_iter(archive.topics().iter().map(TopicRow::from));
+    if !out.json(&json!({ "topics": topics })) {
+        show_topics(&topics, out);
+    }
+    Ok(())
+}
+
+fn list_directory(dir: &Path, out: &mut Output) -> Result<(), Failure> {
     let directory = Directory::read(dir, None)?;
     let all = Vec::from_iter(directory.series.iter().map(listed));
     if out.json(&json!({ "series": all })) {
@@ -71,33 +103,33 @@ pub(super) fn list(dir: &Path, out: &mut Output) -> Result<(), Failure> {
             };
             out.line(format_args!(
                 "keys     {} ({}{note})",
-                saved.file.display(),
+                shown(&saved.file),
                 size(saved.bytes)
             ));
         }
         if let Some(dir) = series.records_dir {
-            list_records(dir, out)?;
+            list_records(dir, &series.backups, out);
         }
     }
     Ok(())
 }
 
 /// Shows the numbers that `--backup` takes.
-fn list_records(dir: &Path, out: &mut Output) -> Result<(), Failure> {
-    out.line(format_args!("records  {}", dir.display()));
-    for listed in rivven_backup::list(dir)? {
-        let content = match listed.topics {
-            Ok(topics) => {
-                let taken_ms = topics.iter().map(|topic| topic.taken_ms).max();
-                let records = topics
-                    .iter()
-                    .map(SavedTopic::records)
-                    .fold(0, u64::saturating_add);
-                let date = taken_ms.map(|taken_ms| date_text(taken_ms / 1_000));
-                let amounts = [counted(topics.len() as u64, "topic"), counted(records, "record")];
-                joined(date.into_iter().chain(amounts), ", ")
-            }
-            Err(error) => format!("DAMAGED: {error}"),
+fn list_records(dir: &Path, backups: &[ListedRecords], out: &mut Output) {
+    out.line(format_args!("records  {}", shown(dir)));
+    for listed in backups {
+        let content = if let Some(damage) = &listed.damage {
+            format!("DAMAGED: {}", printable(damage))
+        } else {
+            let topics = &listed.topics;
+            let taken_ms = topics.iter().map(|topic| topic.taken_ms).max();
+            let records = topics
+                .iter()
+                .map(|topic| topic.records)
+                .fold(0, u64::saturating_add);
+            let date = taken_ms.map(|taken_ms| date_text(taken_ms / 1_000));
+            let amounts = [counted(topics.len() as u64, "topic"), counted(records, "record")];
+            joined(date.into_iter().chain(amounts), ", ")
         };
         let note = if listed.is_other_history {
             ", of which the cluster has lost some"
@@ -106,7 +138,6 @@ fn list_records(dir: &Path, out: &mut Output) -> Result<(), Failure> {
         };
         out.line(format_args!("         backup {}: {content}{note}", listed.number));
     }
-    Ok(())
 }
 
 fn listed(series: &Series) -> Listed<'_> {
@@ -143,11 +174,55 @@ fn listed(series: &Series) -> Listed<'_> {
         cluster_id: series.cluster.as_deref(),
         keys: &series.keys,
         records_dir: series.has_records().then_some(&series.records_dir),
+        backups: listed_records(&series.records_dir),
         data: of_keys.chain(of_records).collect(),
     }
 }
 
+fn listed_records(dir: &Path) -> Vec<ListedRecords> {
+    let all = rivven_backup::list(dir).into_iter().flatten();
+    Vec::from_iter(all.map(|listed| ListedRecords {
+        number: listed.number,
+        is_other_history: listed.is_other_history,
+        topics: listed.topics.iter().flatten().map(TopicRow::from).collect(),
+        damage: listed.topics.err().map(|error| error.to_string()),
+    }))
+}
+
 pub(super) fn verify(
+    path: &Path,
+    cluster: Option<&str>,
+    origin: &OriginArgs,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    if !is_stream(path) {
+        return verify_directory(path, cluster, origin, out);
+    }
+    if cluster.is_some() {
+        let cause = "--cluster chooses among the backups of a directory";
+        return Err(Failure::new(codes::WRONG_USAGE, cause).with_remedy("leave it out for a file or a pipe"));
+    }
+    let stream = Stream::open(path)?;
+    if !stream.has_records() {
+        return verify_keys(path, stream, origin, out);
+    }
+    let mut selection = Selection::default();
+    selection.authorities = origin.authorities()?;
+    let archive = stream.into_records(&selection)?;
+    let (verified, read) = with_progress("verified", |progress| archive.verify(progress));
+    verified?;
+    show_verified(0, Some(&read), origin, out);
+    Ok(())
+}
+
+/// Reads a whole backup of keys, and shows its contents.
+fn verify_keys(path: &Path, stream: Stream, origin: &OriginArgs, out: &mut Output) -> Result<(), Failure> {
+    let report = stream.with_file(temporary_file, |file| Ok(origin.verify(file)?))?;
+    report::show(path, &report, out);
+    Ok(())
+}
+
+fn verify_directory(
     dir: &Path,
     cluster: Option<&str>,
     origin: &OriginArgs,
@@ -163,7 +238,7 @@ pub(super) fn verify(
         directory.verify_records(authorities.as_ref(), progress)
     });
     failures.extend(damage?.into_iter().map(Failure::from));
-    // Only `records save` writes records without keys.
+    // Only `backup save --only records` writes records without keys.
     if keys.is_empty() && directory.series.iter().any(|series| series.cluster.is_some()) {
         let cause = format!("{} has records, but no backup of keys", dir.display());
         let remedy = "use another copy of it, or save again";
@@ -173,19 +248,31 @@ pub(super) fn verify(
         failures.iter().for_each(|failure| remark(&failure.message()));
         return Err(last);
     }
-    let origin = match authorities {
-        Some(_) => "the origin is proven",
-        None => "--ca checks the origin too",
+    let has_records = directory.series.iter().any(Series::has_records);
+    show_verified(files, has_records.then_some(&read), origin, out);
+    Ok(())
+}
+
+/// Reports that `keys` backups of keys and the `records` that were read are intact.
+fn show_verified(keys: u64, records: Option<&Progress>, origin: &OriginArgs, out: &mut Output) {
+    let is_proven = origin.ca.is_some();
+    let origin = match is_proven {
+        true => "the origin is proven",
+        false => "--ca checks the origin too",
     };
-    let result = json!({ "keys": files, "records": read.records(), "bytes": read.bytes(), "is_proven": authorities.is_some() });
-    let records = match directory.series.iter().any(Series::has_records) {
-        true => counted(read.records(), "record"),
-        false => "and NO backup of records".to_owned(),
-    };
-    let amount = format!("{} of keys, {records}", counted(files, "backup"));
+    let result = json!({
+        "keys": keys,
+        "records": records.map_or(0, Progress::records),
+        "bytes": records.map_or(0, Progress::bytes),
+        "is_proven": is_proven,
+    });
+    let records = records.map_or_else(
+        || "and NO backup of records".to_owned(),
+        |read| counted(read.records(), "record"),
+    );
+    let amount = format!("{} of keys, {records}", counted(keys, "backup"));
     out.done(
         &result,
         format_args!("all checked, nothing is damaged ({amount}); {origin}"),
     );
-    Ok(())
 }

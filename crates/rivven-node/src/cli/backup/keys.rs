@@ -74,7 +74,7 @@ impl Directory {
             .find(|saved| saved.file.file_name() == file.file_name());
         let saved = saved.ok_or_else(|| {
             let cause = format!("the directory has no backup {}", file.display());
-            let remedy = "name one of `rivven-node backup list`, or use `snapshot restore`";
+            let remedy = "name one of `rivven-node backup list`, or name the file in place of the directory";
             Failure::new(codes::BACKUP_NOT_FOUND, cause).with_remedy(remedy)
         })?;
         let content = offline::read_backup(&saved.file)?;

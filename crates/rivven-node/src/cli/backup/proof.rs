@@ -4,7 +4,6 @@ use std::path::Path;
 
 use clap::Args;
 use rivven_backup::Selection;
-use rivven_cluster::offline::{self, OfflineError, Signer};
 use rivven_types::{codes, internal::ShellCommand};
 
 use crate::cli::{
@@ -15,19 +14,14 @@ use crate::cli::{
 pub(crate) struct ProofArgs {
     #[command(flatten)]
     origin: OriginArgs,
-    /// Also accept data that no signature covers. A signature that exists is still checked: with --ca, or else with the
-    /// authority of your own certificate.
-    #[arg(long)]
-    unsigned: bool,
-    /// Accept a backup from any signer. Only for a backup of a cluster whose ca.pem is lost.
-    #[arg(long, conflicts_with_all = ["ca", "unsigned"])]
+    /// Accept a backup from any signer, or from none. Only for a backup that is unsigned, or whose ca.pem is lost.
+    #[arg(long, conflicts_with = "ca")]
     any_signer: bool,
 }
 
 impl ProofArgs {
     /// Makes `selection` check the origin of a backup of records.
     pub(crate) fn apply(&self, selection: &mut Selection, connection: &ConnectArgs) -> Result<(), Failure> {
-        selection.accepts_unsigned = self.unsigned;
         selection.accepts_any_signer = self.any_signer;
         if !self.any_signer {
             selection.authorities = self.or_callers(connection)?.authorities()?;
@@ -37,15 +31,15 @@ impl ProofArgs {
 
     /// Checks the origin of the backup of keys in `file`.
     pub(crate) fn check_keys(&self, file: &Path, connection: &ConnectArgs) -> Result<(), Failure> {
-        if !self.is_waived(file)? {
+        if !self.any_signer {
             self.or_callers(connection)?.verify(file)?;
         }
         Ok(())
     }
 
-    /// Authority for a restore of `file` into a stopped node. A node that keeps its certificates falls back to its own.
-    pub(crate) fn for_node(&self, file: &Path, keeps_certificates: bool) -> Result<OriginArgs, Failure> {
-        if !keeps_certificates && self.is_waived(file)? {
+    /// Authority for a restore into a stopped node. A node that keeps its certificates falls back to its own.
+    pub(crate) fn for_node(&self, keeps_certificates: bool) -> Result<OriginArgs, Failure> {
+        if !keeps_certificates && self.any_signer {
             return Ok(OriginArgs { ca: None });
         }
         if keeps_certificates || self.origin.ca.is_some() {
@@ -62,21 +56,10 @@ impl ProofArgs {
         if let Some(ca) = &self.origin.ca {
             command = command.option("--ca", ca.display());
         }
-        if self.unsigned {
-            command = command.words("--unsigned");
-        }
         if self.any_signer {
             command = command.words("--any-signer");
         }
         command
-    }
-
-    /// Whether the backup of keys in `file` needs no authority.
-    fn is_waived(&self, file: &Path) -> Result<bool, OfflineError> {
-        Ok(
-            self.any_signer
-                || self.unsigned && offline::verify_backup(file, Signer::Any)?.signature.is_none(),
-        )
     }
 
     /// Authority of `--ca`, or else that of the certificate with which `connection` is made.

@@ -14,16 +14,18 @@ use rivven_types::{codes, internal::ShellCommand};
 use super::{
     directory::{Directory, Series, Versions},
     history::Fitting,
+    input::{is_stream, with_keys_file},
     keys::{Chosen, entity_keys, parts, several_clusters, user_keys},
+    records::{
+        common::{Session, with_progress},
+        restore as records,
+    },
+    report,
+    target::{Target, origin_warning},
 };
 use crate::cli::{
     failure::Failure,
-    output::{Output, counted, joined, printable, remark},
-    snapshot::target::{Target, origin_warning},
-    streams::records::{
-        common::{Session, with_progress},
-        restore::{self as records, Caller},
-    },
+    output::{Output, counted, joined, printable, remark, shown},
 };
 
 /// Restore a lost cluster, or topics of a running one. Shows its plan first, and overwrites nothing.
@@ -55,11 +57,26 @@ pub(crate) struct RestoreArgs {
 }
 
 pub(super) fn run(mut args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
-    let directory = Directory::read(&args.records.path, args.cluster.as_deref())?;
+    let has_one_backup = is_stream(&args.records.path);
+    if has_one_backup && (args.keys.is_some() || args.cluster.is_some()) {
+        let cause = "--keys and --cluster choose among the backups of a directory";
+        return Err(
+            Failure::new(codes::WRONG_USAGE, cause).with_remedy("leave them out for a file or a pipe")
+        );
+    }
     if let Some(config) = args.config.take() {
-        let target = Target::load(config, None, args.data_dir.take(), args.keep_certificates)?;
+        let tls_dir = args.records.connection.server().tls_dir;
+        let target = Target::load(config, tls_dir, args.data_dir.take(), args.keep_certificates)?;
+        if has_one_backup {
+            return restore_file(&target, &args, out);
+        }
+        let directory = Directory::read(&args.records.path, args.cluster.as_deref())?;
         return restore_keys(&directory, &target, &args, out);
     }
+    if has_one_backup {
+        return records::run(&args.records, out);
+    }
+    let directory = Directory::read(&args.records.path, args.cluster.as_deref())?;
     let mut records = args.records;
     let follow = async |session: &mut Session| follow_keys(session, &directory, &records).await;
     if let Some((dir, number)) = Session::run(&records.connection, follow)? {
@@ -73,8 +90,7 @@ pub(super) fn run(mut args: RestoreArgs, out: &mut Output) -> Result<(), Failure
         let choose = async |session: &mut Session| choose_records(session, directory, &records).await;
         (records.path, records.other_dirs) = Session::run(&records.connection, choose)?;
     }
-    records.target.fill = true;
-    records::run(&records, Caller::Backup, out)
+    records::run(&records, out)
 }
 
 /// Directory and number of the records that belong to the keys of a restored cluster. `None` if these are the newest,
@@ -99,6 +115,31 @@ async fn follow_keys(
     }
 }
 
+/// Restores the backup of keys in a file or a pipe.
+fn restore_file(target: &Target, args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
+    if args.records.until.is_some() {
+        let cause = "a backup of keys has one point in time, and --until chooses among those of a directory";
+        return Err(
+            Failure::new(codes::WRONG_USAGE, cause).with_remedy("leave out --until, or name a directory")
+        );
+    }
+    let path = &args.records.path;
+    let origin = &args.records.proof.for_node(args.keep_certificates)?;
+    with_keys_file(path, &target.data_dir(), |file| {
+        if args.records.plan {
+            report::show(path, &target.check(file, origin)?, out);
+            out.line("nothing was changed");
+            return Ok(());
+        }
+        target.restore(file, origin, out)?;
+        out.line("if your program stores partition data: once all nodes have joined, run `rivven-node topic elect --all --reason restore`");
+        out.line(
+            "if the records are lost too, run `rivven-node backup restore DIR` with their backup instead",
+        );
+        Ok(())
+    })
+}
+
 fn restore_keys(
     directory: &Directory,
     target: &Target,
@@ -110,7 +151,7 @@ fn restore_keys(
         None => directory.choose_keys(args.records.until)?,
     };
     let file = chosen.saved.file.clone();
-    let origin = &args.records.proof.for_node(&file, args.keep_certificates)?;
+    let origin = &args.records.proof.for_node(args.keep_certificates)?;
     let key_count = user_keys(&chosen.content, "").count();
     let parts = parts(&chosen.content);
     let entity_count = entity_keys(&chosen.content).count();
@@ -119,7 +160,7 @@ fn restore_keys(
     out.line(format_args!(
         "plan: restore the backup of {} from {}",
         date_text(chosen.saved.taken_s),
-        file.display()
+        shown(&file)
     ));
     let (topics, others): (Vec<_>, Vec<_>) = parts.iter().partition(|part| part.starts_with("topic "));
     let contents = counts(key_count, entity_count, topics.len());
@@ -168,7 +209,7 @@ fn restore_keys(
             directory.verify_records(authorities.as_ref(), progress)
         });
         for error in damage? {
-            out.line(format_args!("warning: {error}"));
+            out.line(format_args!("warning: {}", printable(&error.to_string())));
         }
         out.line("nothing was changed");
         return Ok(());
@@ -185,7 +226,8 @@ fn restore_keys(
         }
         let command = args.records.proof.add_to(command);
         out.line(format_args!(
-            "once all nodes are ready, restore the records: `{command}`"
+            "once all nodes are ready, restore the records: `{}`",
+            printable(&command.to_string())
         ));
     }
     let instead = if has_records { " instead" } else { "" };

@@ -1,297 +1,166 @@
-//! `rivven-node backup save`.
+//! `rivven-node backup save`: its options, and the choice of what it saves.
+
+mod keys;
+mod records;
+mod whole;
 
 use std::{
-    fs::TryLockError,
-    io::{self, Write as _},
-    path::{Path, PathBuf},
+    io::{self, IsTerminal as _},
+    num::NonZeroUsize,
+    path::PathBuf,
+    time::Duration,
 };
 
-use clap::Args;
-use rivven_admin::internal::ops;
-use rivven_backup::{ArchiveError, Progress, Saved};
-use rivven_cluster::{
-    disk::{self, File},
-    lifecycle::{BackupKind, BackupNote, BackupOutlook, BackupRun, BackupSeries, BackupVolume, SavedBackup},
-    monitoring::{NodeHealth, unix_ms},
-};
-use rivven_types::{codes, internal::size};
-use serde_json::json;
+use clap::{Args, ValueEnum};
+use rivven_types::codes;
 
-use super::estimate;
-use crate::{
-    cli::{
-        args::ChangeArgs,
-        failure::Failure,
-        kv::connection::ConnectArgs,
-        output::{Output, counted, remark},
-        paths::is_standard,
-        snapshot::source::SNAPSHOT_TIME,
-        streams::records::{
-            common::{Session, TopicRow, show_topics, with_progress},
-            save::{self as records, JobArgs},
-        },
-    },
-    client::SnapshotStream,
+use self::keys::KeysArgs;
+use crate::cli::{
+    args::duration, failure::Failure, kv::connection::ConnectArgs, output::Output, paths::is_standard,
 };
 
-/// Backups are not encrypted, so only the owner may read them.
-const MODE: u32 = 0o600;
+/// Place that the cluster notes for a backup to standard output.
+const STANDARD_OUTPUT: &str = "/dev/stdout";
 
 /// Save the keys, states, services and records of a running cluster to a directory. Writes can continue meanwhile.
 ///
 /// Only the records that the directory lacks are copied. If one part fails, all others are saved, and the command fails.
-/// The files are signed, but not encrypted. The command needs an operator certificate.
+/// The files are signed, but not encrypted, and contain no TLS files. The command needs an operator certificate; for
+/// --only keys, an admin token does too.
 #[derive(Debug, Args)]
 pub(crate) struct SaveArgs {
-    /// Directory of the backups. Its parent must exist.
-    dir: PathBuf,
+    /// Directory of the backups, whose parent must exist; a file for --only keys. With --only, - is standard output.
+    path: PathBuf,
+    /// Save only the records of these topics.
+    #[arg(value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Save one part of the data.
+    #[arg(long, value_enum, value_name = "PART")]
+    only: Option<Part>,
     #[command(flatten)]
     job: JobArgs,
     /// Estimate the room that these backups need, and save nothing.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["only", "topics"])]
     plan: bool,
+    #[command(flatten)]
+    keys: KeysArgs,
     #[command(flatten)]
     connection: ConnectArgs,
 }
 
-/// Results of the two steps. The second is `None` if no node stores records.
-struct Results {
-    keys: Result<(SavedBackup, BackupRun), Failure>,
-    records: Option<Result<Saved, Failure>>,
-    /// Findings about these backups.
-    warnings: Vec<String>,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// Keys, states, services and settings, as one file.
+    Keys,
+    /// Topics with their records and the offsets of their groups.
+    Records,
+}
+
+/// Options of a job that saves regularly.
+#[derive(Debug, Args)]
+pub(super) struct JobArgs {
+    /// Number of backups to keep of the keys, and of each topic, state and service. Default: all.
+    #[arg(long, value_name = "N", value_parser = versions)]
+    pub(super) keep: Option<NonZeroUsize>,
+    /// Interval of the job that runs this command, such as 1d. `status` then reports a backup that fails or is overdue.
+    #[arg(long, value_name = "TIME", value_parser = interval)]
+    pub(super) every: Option<Duration>,
+}
+
+fn versions(text: &str) -> Result<NonZeroUsize, String> {
+    text.parse()
+        .map_err(|_| "name a number from 1 on, or leave out --keep to keep all backups".to_owned())
+}
+
+fn interval(text: &str) -> Result<Duration, String> {
+    let interval = duration(text)?;
+    match (60..=366 * 86_400).contains(&interval.as_secs()) {
+        true => Ok(interval),
+        false => Err(format!("`{text}` is not within 1m and 366d")),
+    }
 }
 
 pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
-    if is_standard(&args.dir) {
-        let cause = "this backup is a directory";
-        let remedy = "`snapshot save -` and `records save -` write to standard output";
-        return Err(Failure::new(codes::BAD_PARAMETER, cause).with_remedy(remedy));
-    }
-    if args.plan {
-        return Session::run(&args.connection, async |session| {
-            let keys_bytes = open_keys(&args.connection).await?.total_bytes;
-            estimate::show(session, &args.dir, &args.job, keys_bytes, out).await
-        });
-    }
-    let (results, copied) = with_progress("saved", |progress| {
-        Session::run(&args.connection, async |session| {
-            save(session, args, progress).await
-        })
-    });
-    let results = results?;
-    let mut failures = Vec::new();
-    match results.keys {
-        Ok((saved, run)) => {
-            out.fields(json!({ "file": saved.file.to_string_lossy(), "parts": run.parts }));
-            out.line(format_args!(
-                "saved {} ({}) in {}",
-                run.parts.join(", "),
-                size(saved.bytes),
-                saved.file.display()
-            ));
-            let remedy = "`rivven-node status` names the cause. All other data is saved";
-            let incomplete = |cause| Failure::new(codes::BACKUP_INCOMPLETE, cause).with_remedy(remedy);
-            failures.extend(run.failure.map(incomplete));
+    let part = args.part()?;
+    if is_standard(&args.path) {
+        out.leave_to_command();
+        if io::stdout().is_terminal() {
+            let cause = "a backup is not written to a terminal";
+            let remedy = "name a path, or redirect the output, and leave out `-t` of ssh, docker or kubectl";
+            return Err(Failure::new(codes::WRONG_USAGE, cause).with_remedy(remedy));
         }
-        Err(failure) => failures.push(failure.after("the keys are not saved: ")),
     }
-    match results.records {
-        Some(Ok(saved)) => {
-            records::warn(&saved, &args.dir, &copied);
-            let topics = Vec::from_iter(saved.topics.iter().map(TopicRow::from));
-            out.fields(json!({ "backup": saved.number, "topics": topics, "new_bytes": copied.bytes() }));
-            if !out.is_json() && !topics.is_empty() {
-                show_topics(&topics, out);
+    match part {
+        None => whole::run(args, out),
+        Some(Part::Keys) => keys::run(&args.path, &args.keys, args.connection.server(), out),
+        Some(Part::Records) => records::run(args, out),
+    }
+}
+
+impl SaveArgs {
+    /// Part to save, or `None` for all data. Fails if an option does not fit it.
+    fn part(&self) -> Result<Option<Part>, Failure> {
+        let wrong =
+            |cause: &str, remedy: &str| Err(Failure::new(codes::WRONG_USAGE, cause).with_remedy(remedy));
+        let has_topics = !self.topics.is_empty();
+        let part = self.only.or_else(|| has_topics.then_some(Part::Records));
+        let is_job = self.job.keep.is_some() || self.job.every.is_some();
+        match part {
+            Some(Part::Keys) if has_topics => wrong(
+                "a backup of keys has no records",
+                "leave out the topics, or --only keys",
+            ),
+            Some(Part::Keys) if is_job => wrong(
+                "--only keys writes one file, and --keep and --every are for a directory",
+                "leave out --only keys, and name a directory",
+            ),
+            Some(Part::Records) | None if self.keys.is_given() => wrong(
+                "--stale, --without-states, --force, --admin and --admin-token are only for a backup of keys",
+                "add --only keys, and name a file",
+            ),
+            Some(Part::Records) if is_standard(&self.path) && self.job.keep.is_some() => {
+                wrong("a stream has one backup", "leave out --keep, or name a directory")
             }
-            out.line(format_args!(
-                "saved {} (copied records: {}, {})",
-                counted(topics.len() as u64, "topic"),
-                copied.records(),
-                size(copied.bytes())
-            ));
-            let failed = saved.failures.into_iter().map(Failure::from);
-            failures.extend(failed.map(|failure| failure.after("a topic is not saved: ")));
+            None if is_standard(&self.path) => wrong(
+                "a backup of all data is a directory",
+                "add --only keys or --only records to write that part to standard output",
+            ),
+            Some(Part::Keys | Part::Records) | None => Ok(part),
         }
-        Some(Err(failure)) => failures.push(failure.after("no topic is saved: ")),
-        None => {}
     }
-    results
-        .warnings
-        .iter()
-        .for_each(|warning| remark(&format!("warning: {warning}")));
-    let last = failures.pop();
-    failures.iter().for_each(|failure| remark(&failure.message()));
-    last.map_or(Ok(()), Err)
-}
-
-/// Saves the keys first. Keys and states can hold offsets of records, which the backup must then have.
-async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Result<Results, Failure> {
-    let health = session.admin.send(ops::Health).await?;
-    let cluster = health.cluster_id.parse();
-    let cluster =
-        cluster.map_err(|_| Failure::new(codes::ANSWER_NOT_UNDERSTOOD, "the node has sent no cluster id"))?;
-    let series = BackupSeries::new(&args.dir, cluster, None);
-    let kv = session.client.kv();
-    let note = |kind| BackupNote::new(kind, None, &args.dir, args.job.every);
-    let mut warnings = Vec::new();
-    let volume = BackupVolume::of(&args.dir, None).check(&kv).await;
-    let lock = volume
-        .map_err(ArchiveError::from)
-        .and_then(|()| lock(&args.dir, &series));
-    if let Err(error) = &lock
-        && args.job.every.is_some()
-        && !matches!(error, ArchiveError::Locked { .. })
-    {
-        // The error of the directory is the one to report.
-        drop(
-            note(BackupKind::Keys)
-                .store(&kv, Some(&BackupRun::now(Some(error.to_string()))))
-                .await,
-        );
-    }
-    let _lock = lock?;
-    let own = note(BackupKind::Keys).place;
-    let is_own = |note: &BackupNote| note.node.is_none() && note.place == own;
-    // A node that does not answer may be the only one that stores records.
-    let has_records = health.nodes.iter().any(|node| node.store.is_some()) || series.records_dir().is_dir();
-    if has_records {
-        // A cluster that is restored from these keys then knows where its records are. The backup of records reports a failure.
-        drop(note(BackupKind::Records).store(&kv, None).await);
-    }
-    let keys = save_keys(&series, args).await;
-    let run = keys.as_ref().map_or_else(
-        |failure| BackupRun::now(Some(failure.message())),
-        |(_, run)| run.clone(),
-    );
-    if let Err(cause) = note(BackupKind::Keys).store(&kv, Some(&run)).await {
-        warnings.push(format!("`status` will not show this backup: {cause}"));
-    }
-    let mut saved_records = None;
-    if has_records {
-        let save = async {
-            let options = records::options(session, &[], &args.job, &args.dir).await?;
-            Ok(session
-                .backups
-                .save(&series.records_dir(), &options, progress)
-                .await?)
-        };
-        saved_records = Some(Box::pin(save).await);
-    } else if are_holders_silent(&health.nodes) && !session.topics().await?.is_empty() {
-        let cause = "no node that holds a partition answers, so the backup may lack records";
-        let remedy = "start these nodes, and save again";
-        saved_records = Some(Err(
-            Failure::new(codes::BACKUP_INCOMPLETE, cause).with_remedy(remedy)
-        ));
-    }
-    let mut notes = session
-        .admin
-        .send(ops::Health)
-        .await
-        .map(|health| health.backups)
-        .unwrap_or_default();
-    notes.retain(|note| is_own(note) && note.failure.is_none());
-    let problems = BackupOutlook::new(notes).problems(unix_ms() / 1_000);
-    warnings.extend(problems.into_iter().map(|problem| problem.message));
-    Ok(Results {
-        keys,
-        records: saved_records,
-        warnings,
-    })
-}
-
-/// Whether some nodes hold partitions, and none of them has told whether it stores records.
-fn are_holders_silent(nodes: &[NodeHealth]) -> bool {
-    let mut holders = nodes.iter().filter(|node| node.partitions_held > 0).peekable();
-    holders.peek().is_some() && holders.all(|node| !node.answers || node.cause.is_some())
-}
-
-/// Creates the directory, and keeps other runs out of the series until the file is dropped.
-fn lock(dir: &Path, series: &BackupSeries) -> Result<File, ArchiveError> {
-    let path = dir.to_owned();
-    if ["identity.json", "owner.json"]
-        .iter()
-        .any(|name| dir.join(name).exists())
-    {
-        return Err(ArchiveError::OfNode { path });
-    }
-    // A missing parent may be a volume that is not mounted.
-    let has_parent = dir
-        .parent()
-        .is_none_or(|parent| parent.as_os_str().is_empty() || parent.is_dir());
-    let created = if has_parent {
-        disk::create_dir(dir)
-    } else {
-        Err(io::Error::new(
-            io::ErrorKind::NotFound,
-            "its parent directory does not exist",
-        ))
-    };
-    let file = created.and_then(|()| File::update(&series.partial_file().with_extension("lock"), MODE));
-    match file.map(|file| (file.try_lock(false), file)) {
-        Ok((Ok(()), file)) => Ok(file),
-        Ok((Err(TryLockError::WouldBlock), _)) => Err(ArchiveError::Locked { path }),
-        Ok((Err(TryLockError::Error(cause)), _)) | Err(cause) => Err(ArchiveError::Io { path, cause }),
-    }
-}
-
-/// Starts to receive a backup with as many states as the node can save.
-async fn open_keys(connection: &ConnectArgs) -> Result<SnapshotStream, Failure> {
-    let client = ChangeArgs::of(connection.server())
-        .client()
-        .await?
-        .with_timeout(SNAPSHOT_TIME);
-    let available = ops::Snapshot {
-        available: true,
-        ..Default::default()
-    };
-    let without_states = ops::Snapshot {
-        without_states: true,
-        ..Default::default()
-    };
-    Ok(match client.snapshot(available).await {
-        Err(error) if error.code() == codes::STATES_NOT_BACKED_UP => client.snapshot(without_states).await?,
-        opened => opened?,
-    })
-}
-
-async fn save_keys(series: &BackupSeries, args: &SaveArgs) -> Result<(SavedBackup, BackupRun), Failure> {
-    let partial = series.partial_file();
-    let failed = |cause| {
-        let path = args.dir.clone();
-        Failure::from(ArchiveError::Io { path, cause })
-    };
-    let save = async {
-        let mut stream = open_keys(&args.connection).await?;
-        let file = disk::remove(&partial).and_then(|()| File::create_new(&partial, MODE));
-        let file = file.map_err(failed)?;
-        while let Some(bytes) = stream.next().await? {
-            (&file).write_all(&bytes).map_err(failed)?;
-        }
-        file.sync().map_err(failed)?;
-        let checksum = u32::from_str_radix(&stream.checksum, 16).unwrap_or_default();
-        series
-            .add(checksum, unix_ms() / 1_000, args.job.keep)
-            .map_err(failed)
-    };
-    // Frees the space after a failure. The next run removes the file too.
-    Box::pin(save).await.inspect_err(|_| drop(disk::remove(&partial)))
 }
 
 #[cfg(test)]
 mod tests {
+    use clap::{Command, FromArgMatches as _};
+
     use super::*;
 
+    fn part(words: &str) -> Result<Option<Part>, String> {
+        let command = SaveArgs::augment_args(Command::new("save").no_binary_name(true));
+        let matches = command.try_get_matches_from(words.split(' ')).unwrap();
+        let args = SaveArgs::from_arg_matches(&matches).unwrap();
+        args.part().map_err(|failure| failure.code().to_owned())
+    }
+
     #[test]
-    fn records_are_in_doubt_only_while_no_holder_of_a_partition_answers() {
-        let node = |partitions_held, answers| {
-            let mut node = NodeHealth::default();
-            node.partitions_held = partitions_held;
-            node.answers = answers;
-            node
-        };
-        assert!(are_holders_silent(&[node(0, true), node(3, false)]));
-        assert!(!are_holders_silent(&[node(3, true), node(3, false)]));
-        assert!(!are_holders_silent(&[node(0, true), node(0, false)]));
+    fn an_option_that_does_not_fit_the_saved_part_is_refused() {
+        assert_eq!(part("dir --keep 7 --every 1d"), Ok(None));
+        assert_eq!(part("file --only keys --stale --force"), Ok(Some(Part::Keys)));
+        assert_eq!(part("- --only keys --admin 127.0.0.1:1"), Ok(Some(Part::Keys)));
+        assert_eq!(part("dir --only records --keep 7"), Ok(Some(Part::Records)));
+        assert_eq!(part("- orders --every 1d"), Ok(Some(Part::Records)));
+        for words in [
+            "-",
+            "- orders --keep 7",
+            "dir --stale",
+            "dir --admin 127.0.0.1:1",
+            "dir orders --force",
+            "file orders --only keys",
+            "file --only keys --keep 7",
+            "file --only keys --every 1d",
+        ] {
+            assert_eq!(part(words), Err("wrong-usage".to_owned()), "{words}");
+        }
     }
 }

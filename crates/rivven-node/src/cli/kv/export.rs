@@ -11,11 +11,10 @@ use super::{
     dump::{Lines, OWN_KEYS},
 };
 use crate::cli::{
-    backup::{directory::Directory, keys::user_keys, proof::ProofArgs},
+    backup::{directory::Directory, keys::user_keys, proof::ProofArgs, records::restore::time_ms},
     failure::Failure,
     output::{Output, counted, remark},
     runtime::block_on,
-    streams::records::restore::time_ms,
 };
 
 /// Maximum number of keys that one read fetches.

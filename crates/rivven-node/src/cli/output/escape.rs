@@ -1,6 +1,6 @@
 //! Escapes user-supplied text, so that it can neither control the terminal nor reorder the surrounding text.
 
-use std::fmt::Write as _;
+use std::{fmt::Write as _, path::Path};
 
 /// Whether a terminal acts on `char` instead of showing it. This is true of control characters, line separators, and
 /// overrides of the text direction. The left-to-right and right-to-left marks count as printable, because ordinary
@@ -12,6 +12,11 @@ pub(crate) fn is_unprintable(char: char) -> bool {
 /// Escapes user-supplied text, so that it fits on one line and cannot control the terminal.
 pub(crate) fn printable(text: &str) -> String {
     printable_except(text, &[])
+}
+
+/// Path for a line of the output, which would keep its line breaks.
+pub(crate) fn shown(path: &Path) -> String {
+    printable(&path.to_string_lossy())
 }
 
 /// Like [`printable`], but keeps line breaks and tabs.

@@ -30,12 +30,6 @@ pub(crate) struct TargetArgs {
     /// Name of the new topic, if only one is restored. Default: the saved name.
     #[arg(long = "as", value_name = "NAME")]
     name: Option<String>,
-    /// Also restore into topics that already exist but have no records.
-    ///
-    /// Such topics exist, for example, after `snapshot restore`. If their partitions have no leaders, the command
-    /// elects leaders.
-    #[arg(long)]
-    pub(crate) fill: bool,
     /// Replicas of each partition: 1 to 15. Default: as saved.
     #[arg(long, value_name = "N")]
     replication_factor: Option<u16>,
@@ -160,20 +154,6 @@ impl<'a> Planner<'a> {
         let unfinished = existing.settings.get(RESTORING_SETTING);
         restore.partitions_with_saved_epochs = match unfinished {
             Some(value) => continued(self.path, name, value, &backup)?,
-            None if !self.args.fill => {
-                let mut alternative = ", or add --fill if it has lost all its records";
-                for partition in &partitions {
-                    if positions(session, partition)
-                        .await?
-                        .iter()
-                        .any(|position| position.offset > 0)
-                    {
-                        alternative = ", or delete it";
-                        break;
-                    }
-                }
-                return Err(exists(name, "exists, and is never overwritten", alternative));
-            }
             None if partitions.len() > saved.partitions.len() => {
                 return Err(exists(
                     name,
@@ -196,9 +176,9 @@ impl<'a> Planner<'a> {
             replicas = replicas.min(positions.len());
             // A new restore checks that each partition is empty, and chooses a leader if the partition has none.
             //
-            // A resumed restore skips this step, except for leaderless partitions if `--fill` is given. Such partitions
-            // remain if the earlier run was interrupted before it had elected all leaders.
-            if unfinished.is_none() || self.args.fill && partition.leader.is_none() {
+            // A resumed restore skips this step, except for leaderless partitions. These remain if
+            // the earlier run was interrupted before it had elected all leaders.
+            if unfinished.is_none() || partition.leader.is_none() {
                 let node = empty_replica(partition, &positions)?;
                 elections.extend(partition.leader.is_none().then_some((partition.partition, node)));
             }

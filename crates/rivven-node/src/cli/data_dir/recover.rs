@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use rivven_cluster::offline::{self, RecoverOptions, RecoveryPlan};
 
-use super::{describe_member, member_bodies};
+use super::members::{describe_member, member_bodies};
 use crate::cli::{
     args::RunArgs,
     failure::Failure,

@@ -1,4 +1,4 @@
-//! `rivven-node records restore`, which is also the second step of `backup restore`.
+//! `rivven-node backup restore` into a running cluster.
 
 use std::path::PathBuf;
 
@@ -10,31 +10,25 @@ use rivven_types::codes;
 use serde_json::json;
 
 use super::{
-    common::{Session, TopicRow, fail_with_any, open, show_topics, with_progress},
+    common::{Session, TopicRow, fail_with_any, show_topics, with_progress},
     lacks::Comparison,
     obstacles::{self, Defaults, RETENTION_TIME},
     target::{Planner, Target, TargetArgs},
 };
 use crate::cli::{
-    backup::proof::ProofArgs,
+    backup::{
+        input::{is_pipe, open_records},
+        proof::ProofArgs,
+    },
     failure::Failure,
     kv::connection::ConnectArgs,
-    output::{Output, remark},
-    paths::is_standard,
+    output::{Output, remark, shown},
     streams::place::Place,
 };
 
-/// Create topics from a backup, with their records and the offsets of their consumer groups.
-///
-/// Records keep their partitions, offsets and timestamps. No topic is overwritten.
-///
-/// A topic serves clients only once it is completely restored. If the restore is interrupted, repeat the command to
-/// continue.
-///
-/// The command needs an operator certificate.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// Directory of the backups. For `records restore` also a file, or - for standard input.
+    /// Directory of backups, file with one backup, or - for standard input.
     pub(crate) path: PathBuf,
     /// Names of the saved topics. Default: all.
     #[arg(value_name = "TOPIC")]
@@ -80,27 +74,14 @@ pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
     }
 }
 
-/// Command that restores.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Caller {
-    Records,
-    /// `backup restore` shows its plan first, and passes over the unfinished backup of a copy.
-    Backup,
-}
-
-pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     let mut selection = Selection::default();
     selection.topics.clone_from(&args.topics);
     selection.backup = args.backup;
     selection.until_ms = args.until;
     args.proof.apply(&mut selection, &args.connection)?;
-    selection.skips_unfinished = caller == Caller::Backup && args.backup.is_none() && !args.accept_loss;
-    let mut archive = open(&args.path, &selection).map_err(|error| match error {
-        ArchiveError::Damaged { .. } if args.path.is_dir() => {
-            Failure::from(error).and_remedy("or give --backup N with another one of `backup list`")
-        }
-        error => error.into(),
-    })?;
+    selection.skips_unfinished = args.backup.is_none() && !args.accept_loss;
+    let mut archive = open_records(&args.path, &selection)?;
     archive
         .skipped()
         .iter()
@@ -123,7 +104,7 @@ pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Resul
     let mut rows = Vec::from_iter(planned.iter().map(row));
     if planned.len() < archive.topics().len() {
         selection.topics = Vec::from_iter(planned.iter().map(|(saved, _)| saved.info.name.clone()));
-        archive = open(&args.path, &selection)?;
+        archive = open_records(&args.path, &selection)?;
     }
     let comparison = Comparison {
         archive: &archive,
@@ -133,16 +114,13 @@ pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Resul
         named: &args.topics,
     };
     comparison.name_earlier_records()?;
-    // `records restore` only warns of this, because released scripts create empty topics that way.
-    if caller == Caller::Backup {
-        comparison.require_records_before_time()?;
-    }
-    let shows_plan = caller == Caller::Backup && !args.plan && !out.is_json();
+    comparison.require_records_before_time()?;
+    let shows_plan = !args.plan && !out.is_json();
     if shows_plan {
         let part = args
             .until
             .map_or("", |_| "; the numbers include the records from --until on");
-        out.line(format_args!("plan: restore from {}{part}", args.path.display()));
+        out.line(format_args!("plan: restore from {}{part}", shown(&args.path)));
         show_topics(&rows, out);
     }
     let planned_rows = rows.clone();
@@ -157,7 +135,7 @@ pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Resul
             })
         };
         with_progress("restored", restore).0?;
-    } else if is_standard(&args.path) {
+    } else if is_pipe(&args.path) {
         with_progress("verified", |progress| archive.verify(progress)).0?;
     }
     let is_empty = rows.iter().all(|row| row.records == 0);
@@ -198,14 +176,14 @@ fn verify(
     selection: &Selection,
     progress: &Progress,
 ) -> Result<(), Failure> {
-    if !is_standard(&args.path) && args.path.is_file() {
-        return Ok(open(&args.path, selection)?.verify(progress)?);
+    if !is_pipe(&args.path) && args.path.is_file() {
+        return Ok(open_records(&args.path, selection)?.verify(progress)?);
     }
     let damage = archive.skip_damage(progress);
     if !args.accept_loss {
         return fail_with_any(
             damage,
-            "nothing was changed. --accept-loss restores all other records. With --unsigned, these include the \
+            "nothing was changed. --accept-loss restores all other records. With --any-signer, these include the \
              beginning of a damaged file, whose origin cannot be proven",
         );
     }
@@ -228,9 +206,7 @@ async fn check<'a>(
         match planner.target(session, saved).await {
             Ok(target) => planned.push((saved, target)),
             Err(failure)
-                if failure.code() == codes::TOPIC_EXISTS
-                    && args.skip_existing
-                    && !is_standard(&args.path) =>
+                if failure.code() == codes::TOPIC_EXISTS && args.skip_existing && !is_pipe(&args.path) =>
             {
                 remark(&format!(
                     "warning: topic {} exists, and is left as it is",

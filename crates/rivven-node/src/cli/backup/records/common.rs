@@ -1,18 +1,15 @@
-//! Code that the `rivven-node records` commands share: opening the input, connecting, showing progress, and printing
-//! the table of topics.
+//! Code that the commands for backups of records share: connecting, showing progress, and printing the table of topics.
 
 use std::{
     collections::BTreeMap,
-    fs::File,
     io::{self, IsTerminal as _, Write as _},
-    path::Path,
     sync::mpsc::{self, RecvTimeoutError},
     thread,
     time::Duration,
 };
 
 use rivven_admin::internal::ops;
-use rivven_backup::{Archive, ArchiveError, Backups, Progress, SavedTopic, Selection, TopicInfo};
+use rivven_backup::{ArchiveError, Backups, Progress, SavedTopic, TopicInfo};
 use rivven_cluster::{
     Client,
     identity::{NodeIdentity, date_text},
@@ -26,7 +23,6 @@ use crate::{
         failure::Failure,
         kv::connection::{ConnectArgs, connect_with},
         output::{Output, printable, remark, table},
-        paths::is_standard,
         run::dev,
         runtime::block_on,
     },
@@ -37,25 +33,6 @@ use crate::{
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time between two progress lines when standard error is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Whether `path` is a stream with a single backup, and not a directory of backups.
-pub(crate) fn is_stream(path: &Path) -> bool {
-    is_standard(path) || path.exists() && !path.is_dir()
-}
-
-pub(crate) fn open(path: &Path, selection: &Selection) -> Result<Archive, ArchiveError> {
-    if is_standard(path) {
-        return Archive::read(Box::new(io::stdin()), Path::new("standard input"), selection);
-    }
-    if !is_stream(path) {
-        return Archive::open(path, selection);
-    }
-    let file = File::open(path).map_err(|cause| ArchiveError::Io {
-        path: path.to_owned(),
-        cause,
-    })?;
-    Archive::read(Box::new(file), path, selection)
-}
 
 /// Connections to the cluster: an admin client for the topics, and a client for their records.
 pub(crate) struct Session {

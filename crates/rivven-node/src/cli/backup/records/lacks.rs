@@ -6,8 +6,11 @@ use rivven_backup::{Archive, Omission, Selection};
 use rivven_cluster::{advice::shell_quoted, identity::date_text};
 use rivven_types::codes;
 
-use super::common::open;
-use crate::cli::{failure::Failure, output::remark, paths::is_standard};
+use crate::cli::{
+    backup::input::{is_pipe, open_records},
+    failure::Failure,
+    output::remark,
+};
 
 /// Compares the chosen backup with the earlier ones.
 pub(super) struct Comparison<'a> {
@@ -95,10 +98,8 @@ impl Comparison<'_> {
     fn is_all_too_late(&self, selection: &Selection) -> bool {
         // A pipe can be read only once. Damage is reported by the verification.
         selection.until_ms.is_some()
-            && !is_standard(self.path)
-            && open(self.path, selection)
-                .and_then(Archive::is_empty)
-                .unwrap_or(false)
+            && !is_pipe(self.path)
+            && open_records(self.path, selection).is_ok_and(|archive| archive.is_empty().unwrap_or(false))
     }
 
     /// Arguments that choose the backup `number` of `dir`. Each schedule and job numbers its own backups.

@@ -12,7 +12,7 @@ use crate::cli::{
     args::{RunArgs, origin::OriginArgs},
     data_dir::owner::Handover,
     failure::Failure,
-    output::Output,
+    output::{Output, shown},
     run::{config, log},
     runtime::block_on,
 };
@@ -81,7 +81,7 @@ impl Target {
         }));
         out.line(format_args!(
             "restored everything up to entry {last_index} of cluster {cluster} to {}",
-            restored.data_dir.display()
+            shown(&restored.data_dir)
         ));
         if let Some(user) = user {
             out.line(format_args!("the files belong to {user}"));

@@ -1,0 +1,7 @@
+//! Restores topics into a running cluster.
+
+pub(super) mod common;
+mod lacks;
+mod obstacles;
+pub(crate) mod restore;
+mod target;
