@@ -46,6 +46,9 @@ enum Command {
     Systemd(drills::systemd::Args),
     /// Run the programs and commands of docs/tutorial.md, with three hosts. Needs root and systemd.
     Tutorial,
+    /// Follow the operator's guide from the installation to a restore, while a client holds a lock. Needs root, systemd and
+    /// micromamba.
+    FirstYear(drills::first_year::Args),
     /// Drive backups through simulated years of faults and restores, or through a copy off the site. Needs user
     /// namespaces and libfaketime.
     Backups(drills::backups::Args),
@@ -69,6 +72,7 @@ pub fn run(root: &Path) -> Result<bool> {
         Command::Kubernetes(args) => drills::kubernetes::main(root, &args).map(|()| true),
         Command::Systemd(args) => drills::systemd::main(root, &args).map(|()| true),
         Command::Tutorial => drills::tutorial::main(root).map(|()| true),
+        Command::FirstYear(args) => drills::first_year::main(root, &args).map(|()| true),
         Command::Backups(args) => drills::backups::main(root, &args),
         Command::GeneratedClients => http_api::clients::main(root).map(|()| true),
         Command::PythonExample => http_api::example::main(root).map(|()| true),

@@ -46,6 +46,7 @@ const LONG: &[(Queue, Part)] = &[
     (Foreground, ("nemesis-entities", Plain, None, &[&[NEMESIS_ENTITIES]])),
     (Foreground, ("deploys", Plain, None, &[DEPLOYS])),
     (Foreground, ("backups", Plain, None, &[BACKUPS])),
+    (Foreground, ("first-year", Plain, None, &[&[FIRST_YEAR]])),
     (Foreground, ("exhaustion", Plain, None, &[&[EXHAUSTION]])),
     (Foreground, ("file-systems", Plain, None, &[&[FILE_SYSTEMS]])),
     (Foreground, ("sweeps", Sweep, Some("optimised"), &[FIRST_TIER])),
@@ -231,6 +232,7 @@ const EXHAUSTION: Row = ("all-exhaustions", "xtask cluster-test --require-hosts 
 const FILE_SYSTEMS: Row = ("all-file-systems", "test --workspace --test node -- --ignored the_advice_works_on_every_file_system");
 const LONG_CENSUS: Row = ("long-census", "xtask census --rounds 20");
 const SOAK: Row = ("soak", "xtask cluster-test --require-hosts soak");
+const FIRST_YEAR: Row = ("first-year", "xtask first-year");
 const FUZZ: Row = ("fuzz", "xtask fuzz --seconds 30");
 const DEFECTS: Row = ("defects", "xtask sim --defects");
 const ALL_MISTAKES: Row = ("all-mistakes", "xtask cluster-test --require-hosts all-mistakes");

@@ -4,6 +4,14 @@ use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context as _, Result, ensure};
 
+/// Debian's HAProxy, and the libraries that a minimal system lacks for it.
+pub const HAPROXY: [&str; 4] = [
+    "haproxy",
+    "liblua5.3-0",
+    "libopentracing-c-wrapper0",
+    "libopentracing1",
+];
+
 /// Creates `dir` with the packages `conda`, and with the packages `debian` in its folder `debian`, unless it has them.
 pub fn unpack(dir: &Path, conda: &[&str], debian: &[&str]) -> Result<()> {
     let complete = dir.join("complete");

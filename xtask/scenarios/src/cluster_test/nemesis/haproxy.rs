@@ -13,14 +13,6 @@ use crate::cluster_test::{context::Context, hosts::Lasting};
 /// Port at which the shipped file checks the nodes.
 const HEALTH_PORT: u16 = 9641;
 
-/// The program, and the libraries that a minimal Debian lacks for it.
-const PACKAGES: [&str; 4] = [
-    "haproxy",
-    "liblua5.3-0",
-    "libopentracing-c-wrapper0",
-    "libopentracing1",
-];
-
 /// Running HAProxy. Dropping it kills it.
 #[derive(Debug)]
 pub(super) struct Haproxy {
@@ -47,7 +39,7 @@ impl Haproxy {
                 .set_alias(&format!("node{node}"), &[address.ip()])?;
         }
         let installed = program::target_directory(context.root)?.join("haproxy");
-        packages::unpack(&installed, &[], &PACKAGES)?;
+        packages::unpack(&installed, &[], &packages::HAPROXY)?;
         let dir = context.harness.dir().join("haproxy");
         fs::create_dir(&dir)?;
         fs::copy(
