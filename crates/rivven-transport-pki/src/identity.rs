@@ -16,6 +16,7 @@ pub(crate) mod expiry;
 mod explain;
 mod files;
 pub(crate) mod holder;
+mod host;
 mod install;
 mod issued;
 mod layout;
@@ -52,10 +53,11 @@ use files::{Files, private_key};
 
 pub use authority::CertificateAuthority;
 pub use error::{BadNodes, IdentityError};
+pub use host::{CLUSTER_DNS_NAME, HostName, MAX_HOSTS, ParseHostNameError};
 pub use issued::IssuedIdentity;
 pub use layout::{
-    AccessChange, Issued, issue_client, issue_node, issue_to, issue_with_access, write_cluster,
-    write_cluster_with,
+    AccessChange, Issued, issue_client, issue_for_hosts, issue_node, issue_to, issue_with_access,
+    write_cluster, write_cluster_with,
 };
 pub use name::{CertificateName, NodeName, SanTemplate, SanTemplateError};
 pub use request::MAX_REQUEST;
@@ -76,7 +78,7 @@ pub use {
     api_secret::{ApiSecret, ApiSecretHash},
     error::clock_says,
     files::{CA_FILE, CA_KEY_FILE, CERT_FILE, GOSSIP_KEY_FILE, KEY_FILE, read_key},
-    layout::{node_dir_name, subject_dir_name},
+    layout::{node_dir_name, subject_dir_name, write_issuer},
     name::dns_name,
     own::create_own,
     permit::FoundingPermit,
@@ -304,19 +306,43 @@ impl NodeIdentity {
         record_of(&self.0.name.subject, self.0.chain.first()?)
     }
 
+    /// Hosts that the certificate names.
+    #[must_use]
+    pub fn hosts(&self) -> Vec<HostName> {
+        let leaf = self.0.chain.first();
+        let read = leaf.and_then(|leaf| x509::Certificate::read(leaf).ok());
+        read.map(|read| read.hosts()).unwrap_or_default()
+    }
+
+    /// Identity with which commands on a node's host act as an operator, with that node's certificate. `None` for
+    /// other holders. It is never reloaded.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn on_host(&self) -> Option<Self> {
+        let name = CertificateName {
+            cluster: self.cluster(),
+            subject: holder::operator_on_host(&self.0.name.subject)?,
+        };
+        Some(Self(Arc::new(Inner {
+            name,
+            dir: None,
+            ..(*self.0).clone()
+        })))
+    }
+
     /// Whether the certificate has expired.
     #[must_use]
     pub fn is_expired(&self) -> bool {
         WallClock::now().as_secs() > self.0.validity.not_after.as_secs()
     }
 
-    /// Creates a signing request, DER, for a new certificate of the same key.
+    /// Creates a signing request, DER, for a new certificate of the same key and hosts.
     ///
     /// # Errors
     /// [`IdentityError::Issue`]; `KeyNotCertified` for a key that is neither Ed25519 nor P-256, which members do
     /// not certify.
     pub fn request(&self) -> Result<Vec<u8>, IdentityError> {
-        request::of(&self.0.key)
+        request::of(&self.0.key, &self.hosts())
     }
 
     /// Same key, name and authorities with a new certificate, PEM.

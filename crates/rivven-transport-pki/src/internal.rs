@@ -4,7 +4,7 @@ pub use crate::{
     clock::WallClock,
     identity::{
         expiry::AuthorityRecord,
-        holder::{record_of, rights_of},
+        holder::{operator_on_host, record_of, rights_of, rights_on_host},
         request::make,
         unchecked::unchecked,
         validity::validity,

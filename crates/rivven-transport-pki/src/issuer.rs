@@ -361,7 +361,7 @@ impl Renewer {
     /// Obtains and installs a certificate for `key`, or else for the present key.
     async fn renew_with(&self, key: Option<SigningKey>) -> Result<(), RenewError> {
         let request = match &key {
-            Some(key) => request::make(key)?,
+            Some(key) => request::for_hosts(key, &self.identity.current().hosts())?,
             None => self.identity.current().request()?,
         };
         let asked = RenewRequest { request };

@@ -5,6 +5,7 @@
 //! Only then the node sends the token's secret and a signing request. The issuer has a [`TokenLedger`] spend
 //! the token, and answers with the certificate and the other files of a node's directory.
 
+mod first_tokens;
 pub(crate) mod ledger;
 pub(crate) mod token;
 
@@ -22,6 +23,7 @@ use crate::identity::{
     Validity, request_key,
 };
 
+pub use first_tokens::FirstTokens;
 pub use ledger::{
     IssuedToken, KeyHash, MAX_TOKENS, MemoryLedger, TOKEN_LIFE, TokenBook, TokenLedger, TokenRefusal,
 };

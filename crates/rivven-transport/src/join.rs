@@ -7,7 +7,7 @@
 
 mod client;
 
-pub use client::{JoinError, join};
+pub use client::{JoinError, join, join_with_hosts};
 pub use rivven_transport_pki::join::{
     JoinSecret, JoinToken, KeyHash, MAX_ADDRESSES, MakeTokenError, MemoryLedger, ParseTokenError, TOKEN_LIFE,
     TokenId, TokenLedger, TokenRefusal, TokenSpec,
@@ -16,5 +16,5 @@ pub use rivven_transport_pki::join::{
 // For the other crates of this workspace. These may change in any release.
 #[doc(hidden)]
 pub use rivven_transport_pki::join::{
-    IssuedToken, Join, JoinRequest, JoinResponse, MAX_TOKEN_TEXT, MAX_TOKENS, TokenBook,
+    FirstTokens, IssuedToken, Join, JoinRequest, JoinResponse, MAX_TOKEN_TEXT, MAX_TOKENS, TokenBook,
 };

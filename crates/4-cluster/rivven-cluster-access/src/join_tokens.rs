@@ -126,7 +126,7 @@ impl JoinTokens {
         published: &Arc<Published>,
     ) -> Arc<Self> {
         // Weak, since Raft owns the router that holds the handlers.
-        let ledger = Arc::new(Ledger::new(Arc::downgrade(raft)));
+        let ledger = Arc::new(Ledger::new(Arc::downgrade(raft), &context.config.tls_dir));
         let tokens = Arc::new(Self {
             raft: Arc::clone(raft),
             context: Arc::clone(context),
@@ -268,6 +268,7 @@ impl JoinTokens {
                 .take(MAX_ADDRESSES)
                 .collect(),
         })?;
+        let token = token.with_founders(self.context.config.founding.count());
         self.record(&token, now_s, founded).await?;
         tracing::info!(node_id = local.node, joins = node, token = %token.id(), "made a join token");
         Ok(token)
@@ -297,7 +298,10 @@ impl JoinTokens {
     /// Issuer information of this node, if it is an issuer.
     fn own_view(&self) -> Option<Result<IssuerView, JoinTokenError>> {
         let authority = self.authority()?;
-        let address = self.context.known_quic_address().ok_or(JoinTokenError::NoAddress);
+        let address = self
+            .context
+            .address_for_joining()
+            .ok_or(JoinTokenError::NoAddress);
         Some(address.map(|address| IssuerView { authority, address }))
     }
 

@@ -78,6 +78,16 @@ impl ClusterConfig {
         schema::to_yaml(self)
     }
 
+    /// Like [`Self::to_yaml`], without the settings that have their default.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_short_yaml(&self) -> String {
+        let defaults = schema::settings(&Self::new(0));
+        let mut settings = schema::settings(self);
+        settings.retain(|setting| !defaults.contains(setting));
+        schema::settings_to_yaml(settings)
+    }
+
     /// Returns this configuration with every derived value filled in.
     ///
     /// Advertised addresses remain `None` if they depend on what peers observe.

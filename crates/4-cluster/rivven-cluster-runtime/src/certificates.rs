@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use rivven_cluster_config::{Renewal, validate::CheckedConfig};
 use rivven_transport::{
-    identity::{IdentityError, IdentityWatch, NodeIdentity, clock_says, create_own},
+    identity::{HostName, IdentityError, IdentityWatch, NodeIdentity, clock_says, create_own},
     issuer::Issuer,
 };
 use rivven_transport_rpc::internal::unix_ms;
@@ -19,12 +19,14 @@ pub fn load(config: &CheckedConfig) -> Result<(NodeIdentity, Option<Issuer>), St
     if let Some(issuer) = &config.issuer {
         let tls_dir = &config.tls_dir;
         let node_id = config.node_id;
+        let hosts = Vec::from_iter(config.advertise_address.as_ref().and_then(HostName::of));
         if create_own(
             tls_dir,
             &issuer.ca_key,
             node_id,
             &config.name_template,
             issuer.life,
+            &hosts,
         )? {
             tracing::info!(node_id, dir = %tls_dir.display(), "created the certificate of this node");
         }

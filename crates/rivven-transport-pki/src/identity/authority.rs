@@ -15,8 +15,8 @@ use rustls_pki_types::{CertificateDer, pem::PemObject};
 use zeroize::Zeroizing;
 
 use super::{
-    AccessRole, CertificateName, IdentityError, IssuedIdentity, KeyGrants, NodeIdentity, SanTemplate,
-    Subject,
+    AccessRole, CLUSTER_DNS_NAME, CertificateName, HostName, IdentityError, IssuedIdentity, KeyGrants,
+    NodeIdentity, SanTemplate, Subject,
     check::MAX_CERTIFICATES,
     explain::{Fault, constraint_fault, violates_constraints},
     files::{CA_FILE, CA_KEY_FILE, Files, private_key, read_key},
@@ -68,6 +68,8 @@ pub struct CertificateAuthority {
     grants: KeyGrants,
     /// Role of operators and clients; `None` for the usual one.
     role: Option<AccessRole>,
+    /// Hosts of members, in place of those that a request asks for.
+    hosts: Vec<HostName>,
 }
 
 impl fmt::Debug for CertificateAuthority {
@@ -130,6 +132,7 @@ impl CertificateAuthority {
             template: SanTemplate::default(),
             grants: KeyGrants::default(),
             role: None,
+            hosts: Vec::new(),
         })
     }
 
@@ -247,6 +250,13 @@ impl CertificateAuthority {
         self
     }
 
+    /// Lets certificates of members that are issued later name `hosts`, unless there are none.
+    #[must_use]
+    pub(super) fn with_hosts(mut self, hosts: &[HostName]) -> Self {
+        self.hosts = hosts.to_vec();
+        self
+    }
+
     /// Issues a certificate for `node`, valid for one year, with a new key.
     ///
     /// # Errors
@@ -280,15 +290,15 @@ impl CertificateAuthority {
     ) -> Result<IssuedIdentity, IdentityError> {
         let key = SigningKey::generate_of(self.key.kind())?;
         Ok(IssuedIdentity {
-            certificate_pem: self.sign(&key, &name.into(), validity, None)?,
+            certificate_pem: self.sign(&key, &name.into(), validity, None, &[])?,
             key_pem: key.to_pem(),
         })
     }
 
     /// Signs a certificate, PEM, for the key in `request`.
     ///
-    /// The request (RFC 2986, DER) proves possession of the key. Its other fields are ignored: the name comes
-    /// from the caller.
+    /// The request (RFC 2986, DER) proves possession of the key. A member's certificate also names the hosts that
+    /// it asks for. Its other fields are ignored: the name comes from the caller.
     ///
     /// # Errors
     /// [`IdentityError::BadRequest`], [`IdentityError::Entropy`], or [`IdentityError::Issue`].
@@ -298,7 +308,8 @@ impl CertificateAuthority {
         name: impl Into<CertificateName>,
         validity: Validity,
     ) -> Result<String, IdentityError> {
-        self.sign(&ProvenKey::read(request)?, &name.into(), validity, None)
+        let key = ProvenKey::read(request)?;
+        self.sign(&key, &name.into(), validity, None, &key.hosts)
     }
 
     /// Signs a new certificate, PEM, for the key and name of `identity`, valid for one year. Role and keys stay too,
@@ -312,7 +323,13 @@ impl CertificateAuthority {
         let leaf = identity.0.chain.first().filter(|_| !is_named);
         let earlier = leaf.and_then(|leaf| access_of(&name.subject, leaf));
         let key = ProvenKey::read(&identity.request()?)?;
-        self.sign(&key, name, Validity::from_now(NODE_LIFE), earlier.as_ref())
+        self.sign(
+            &key,
+            name,
+            Validity::from_now(NODE_LIFE),
+            earlier.as_ref(),
+            &key.hosts,
+        )
     }
 
     /// Signs a certificate with `access`, or else with the role and the keys of this authority.
@@ -322,6 +339,7 @@ impl CertificateAuthority {
         name: &CertificateName,
         validity: Validity,
         access: Option<&Access>,
+        asked_hosts: &[HostName],
     ) -> Result<String, IdentityError> {
         let common = DnValue::Utf8String(format!("rivven {}", name.subject));
         let mut params = params(common, &self.template.render(name), validity)?;
@@ -330,24 +348,48 @@ impl CertificateAuthority {
             params.subject_alt_names.push(SanType::URI(uri));
         }
         describe_holder(&mut params, name.subject.is_member(), key);
-        if name.subject.is_member() {
-            let dns_name = name::dns_name(name.subject.node());
-            let dns_name = SanType::DnsName(dns_name.try_into().map_err(issue_error)?);
-            params.subject_alt_names.push(dns_name);
+        let names = self.names_for_https(&name.subject, asked_hosts);
+        let certify_with = |names: &[SanType]| {
+            let mut params = params.clone();
+            params.subject_alt_names.extend_from_slice(names);
             let issued = self.certify(&params, key, None)?;
-            if !violates_constraints(&issued, &self.certificate) {
-                return Ok(issued);
-            }
-            // Only HTTPS clients of other projects need the DNS name.
-            params.subject_alt_names.pop();
+            Ok::<_, IdentityError>(
+                Some(issued).filter(|issued| !violates_constraints(issued, &self.certificate)),
+            )
+        };
+        if let Some(issued) = certify_with(&names)? {
+            return Ok(issued);
         }
-        let issued = self.certify(&params, key, None)?;
-        if !violates_constraints(&issued, &self.certificate) {
+        // Only HTTPS clients of other projects need these names, so the forbidden ones are left out.
+        let mut allowed = Vec::new();
+        for name in names {
+            if certify_with(std::slice::from_ref(&name))?.is_some() {
+                allowed.push(name);
+            }
+        }
+        if let Some(issued) = certify_with(&allowed)? {
             return Ok(issued);
         }
         let own = Certificate::read(&self.certificate).map_err(issue_error)?;
         let Fault { cause, remedy } = constraint_fault(&[&own]);
         Err(issue_error(format!("{cause}; {remedy}")))
+    }
+
+    /// Names by which HTTPS clients verify `subject`: its hosts, its own DNS name, and that of the cluster.
+    fn names_for_https(&self, subject: &Subject, asked_hosts: &[HostName]) -> Vec<SanType> {
+        if !subject.is_member() {
+            return Vec::new();
+        }
+        let hosts = if self.hosts.is_empty() {
+            asked_hosts
+        } else {
+            &self.hosts
+        };
+        let own = [name::dns_name(subject.node()), CLUSTER_DNS_NAME.to_owned()];
+        let own = own
+            .into_iter()
+            .filter_map(|name| name.try_into().ok().map(SanType::DnsName));
+        hosts.iter().filter_map(HostName::alt_name).chain(own).collect()
     }
 
     /// Signs a certificate, PEM, for `key`. `subject` is an encoded name in place of that in `params`.

@@ -57,7 +57,7 @@ impl Company {
     fn own_certificate(&self) -> Result<NodeIdentity, IdentityError> {
         let dir = self.path("tls");
         let life = Duration::from_hours(1);
-        create_own(&dir, &self.path("ca.key"), 1, &SanTemplate::default(), life)?;
+        create_own(&dir, &self.path("ca.key"), 1, &SanTemplate::default(), life, &[])?;
         NodeIdentity::load(&dir)
     }
 }

@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use rivven_crypto::sha256;
-use rivven_transport_rpc::identity::{Access, CertificateRecord, Principal, Rights, Subject};
+use rivven_transport_rpc::identity::{Access, CertificateRecord, Label, Principal, Rights, Subject};
 use rustls_pki_types::CertificateDer;
 
 use super::{
@@ -16,7 +16,11 @@ pub fn rights_of(subject: &Subject, address: SocketAddr, certificate: &Certifica
     if subject.is_member() {
         return Rights::MEMBER;
     }
-    let Some(access) = access_of(subject, certificate) else {
+    rights_with(subject, address, access_of(subject, certificate))
+}
+
+fn rights_with(subject: &Subject, address: SocketAddr, access: Option<Access>) -> Rights {
+    let Some(access) = access else {
         return Rights::without_certificate(address);
     };
     Rights::of(Arc::new(Principal {
@@ -24,6 +28,23 @@ pub fn rights_of(subject: &Subject, address: SocketAddr, certificate: &Certifica
         address: Some(address),
         access,
     }))
+}
+
+/// Operator as which a command counts that uses the certificate of `node`. `None` unless that is a node.
+///
+/// This gives the holder of a node's key no further power: a node may already propose any command.
+#[must_use]
+pub fn operator_on_host(node: &Subject) -> Option<Subject> {
+    let Subject::Node(node) = node else {
+        return None;
+    };
+    Label::new(&format!("on-node-{node}")).ok().map(Subject::Operator)
+}
+
+/// Rights of an [`operator_on_host`], which has connected from `address`.
+#[must_use]
+pub fn rights_on_host(operator: &Subject, address: SocketAddr) -> Rights {
+    rights_with(operator, address, Access::from_uris(operator, std::iter::empty()))
 }
 
 /// Permissions that `certificate` gives `subject`; `None` for members, which use no API.

@@ -9,8 +9,8 @@ use rustls_pki_types::CertificateDer;
 use zeroize::Zeroizing;
 
 use super::{
-    Access, AccessRole, BadNodes, CertificateAuthority, CertificateName, IdentityError, KeyGrants, Label,
-    NodeIdentity, SanTemplate, Subject, Validity,
+    Access, AccessRole, BadNodes, CertificateAuthority, CertificateName, HostName, IdentityError, KeyGrants,
+    Label, NodeIdentity, SanTemplate, Subject, Validity,
     authority::NODE_LIFE,
     check::{self, VerifyOptions},
     earlier_rights::{self, EarlierRights},
@@ -89,6 +89,34 @@ pub fn write_cluster_with(
     Ok(authority.cluster())
 }
 
+/// Creates a new cluster whose nodes get their certificates from the first of `founders`, which is an issuer.
+///
+/// Writes the authority to `ca_dir`, in the layout of [`write_cluster`]. Writes `ca.pem`, `gossip.key` and the permit to
+/// `tls_dir`, that of the issuer. Keys are P-256, which all HTTPS clients accept.
+///
+/// # Errors
+/// [`IdentityError`]. Nothing is overwritten.
+pub fn write_issuer(
+    ca_dir: &Path,
+    tls_dir: &Path,
+    founders: &[NodeId],
+) -> Result<CertificateAuthority, IdentityError> {
+    check_nodes(founders)?;
+    let cluster = ClusterId::from_random(random_bytes()?);
+    let authority = CertificateAuthority::generate_of(cluster, KeyKind::P256)?;
+    create_dir(ca_dir)?;
+    create(ca_dir, CA_KEY_FILE, &authority.key_pem(), FileMode::Secret)?;
+    create(ca_dir, CA_FILE, authority.cert_pem(), FileMode::Public)?;
+    earlier_rights::begin(ca_dir)?;
+    let gossip = GossipKey::generate()?.to_text();
+    let permit = FoundingPermit::new(cluster, founders).to_text();
+    create_dir(tls_dir)?;
+    create(tls_dir, CA_FILE, authority.cert_pem(), FileMode::Public)?;
+    create(tls_dir, GOSSIP_KEY_FILE, &gossip, FileMode::Secret)?;
+    create(tls_dir, PERMIT_FILE, &permit, FileMode::Public)?;
+    Ok(authority)
+}
+
 /// Result of [`issue_node`] or [`issue_to`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Issued {
@@ -161,6 +189,35 @@ pub fn issue_with_access(
     template: &SanTemplate,
     access: AccessChange,
 ) -> Result<Issued, IdentityError> {
+    issue(out, subject, template, access, &[])
+}
+
+/// [`issue_to`] for a node whose certificate names `hosts`. Without hosts, it keeps those of its earlier certificate.
+///
+/// # Errors
+/// As [`issue_to`].
+pub fn issue_for_hosts(
+    out: &Path,
+    node: NodeId,
+    template: &SanTemplate,
+    hosts: &[HostName],
+) -> Result<Issued, IdentityError> {
+    issue(
+        out,
+        &Subject::Node(node),
+        template,
+        AccessChange::default(),
+        hosts,
+    )
+}
+
+fn issue(
+    out: &Path,
+    subject: &Subject,
+    template: &SanTemplate,
+    access: AccessChange,
+    hosts: &[HostName],
+) -> Result<Issued, IdentityError> {
     if subject.is_member() {
         check_nodes(&[subject.node()])?;
     }
@@ -181,7 +238,7 @@ pub fn issue_with_access(
         EarlierRights::Known(earlier) => Some(earlier),
     };
     access.check(subject, earlier.as_ref())?;
-    let authority = access.apply(authority, earlier);
+    let authority = access.apply(authority, earlier).with_hosts(hosts);
     if files.key.exists() {
         let renewed = renew(&files, &authority, subject, template)?;
         earlier_rights::keep(out, &name, subject, &renewed)?;
@@ -271,7 +328,9 @@ fn renew(
         subject: subject.clone(),
     };
     let private = private_key(&key, &files.key, &provider)?;
-    let request = request::of(&private)?;
+    let read = leaf.and_then(|leaf| Certificate::read(leaf).ok());
+    let hosts = read.map(|read| read.hosts()).unwrap_or_default();
+    let request = request::of(&private, &hosts)?;
     let mut life = Validity::from_now(NODE_LIFE);
     let since = leaf.filter(|_| !subject.is_member());
     if let Some(since) = since.and_then(|leaf| key_since(leaf, &private)) {

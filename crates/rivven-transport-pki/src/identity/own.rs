@@ -7,13 +7,13 @@ use rivven_transport_seal::internal::FileMode;
 use rivven_types::NodeId;
 
 use super::{
-    CertificateAuthority, CertificateName, IdentityError, SanTemplate, Subject, Validity,
+    CertificateAuthority, CertificateName, HostName, IdentityError, SanTemplate, Subject, Validity,
     files::{CA_FILE, Files, private_key, read_key, read_text},
     request,
 };
 
 /// Creates the certificate of `node` in `tls_dir` with the authority's key in the file `ca_key`. Returns `false` if
-/// the directory has a certificate already.
+/// the directory has a certificate already. The certificate names `hosts`.
 ///
 /// The authority's certificate is `ca.pem` in `tls_dir`, or else `ca.pem` or `tls.crt` in the directory of `ca_key`.
 /// So machines with one common configuration, such as pods, need only the authority's two files.
@@ -26,6 +26,7 @@ pub fn create_own(
     node: NodeId,
     template: &SanTemplate,
     life: Duration,
+    hosts: &[HostName],
 ) -> Result<bool, IdentityError> {
     let files = Files::in_dir(tls_dir);
     if files.certificate.exists() {
@@ -52,7 +53,7 @@ pub fn create_own(
         cluster: authority.cluster(),
         subject: Subject::Node(node),
     };
-    let certificate = authority.sign_request(&request::of(&key)?, name, Validity::from_now(life))?;
+    let certificate = authority.sign_request(&request::of(&key, hosts)?, name, Validity::from_now(life))?;
     // Not earlier, because a copy of an unusable authority would hide the corrected one.
     if !files.ca.exists() {
         let ca = tls_dir.join(CA_FILE);
@@ -91,7 +92,15 @@ mod tests {
         }
 
         let own = dir.path().join("tls");
-        create_own(&own, &secret.join("tls.key"), 3, &SanTemplate::default(), DAY).unwrap();
+        create_own(
+            &own,
+            &secret.join("tls.key"),
+            3,
+            &SanTemplate::default(),
+            DAY,
+            &[],
+        )
+        .unwrap();
         let identity = NodeIdentity::load(&own).unwrap();
         let name = "rivven://7d1f7a52-6f0e-4c1e-9b1d-0c7f6f5a1b11/node/3";
         assert_eq!(identity.name().to_string(), name);
@@ -105,7 +114,7 @@ mod tests {
         let ca_key = certs.join(CA_KEY_FILE);
         let own = dir.path().join("own");
         let template = SanTemplate::default();
-        let create = || create_own(&own, &ca_key, 7, &template, 30 * DAY);
+        let create = || create_own(&own, &ca_key, 7, &template, 30 * DAY, &[]);
         assert!(create().unwrap());
         let identity = NodeIdentity::load(&own).unwrap();
         assert_eq!((identity.cluster(), identity.node()), (cluster, 7));
@@ -118,7 +127,7 @@ mod tests {
         NodeIdentity::load(&own).unwrap();
 
         fs::remove_file(certs.join(CA_FILE)).unwrap();
-        let error = create_own(&dir.path().join("other"), &ca_key, 8, &template, DAY).unwrap_err();
+        let error = create_own(&dir.path().join("other"), &ca_key, 8, &template, DAY, &[]).unwrap_err();
         assert_eq!(error.code(), "identity-missing", "{error}");
     }
 }

@@ -5,11 +5,11 @@ use rivven_crypto::{KeyKind, PrivateKey, Provider, SigningKey, sha256};
 use rustls_pki_types::{AlgorithmIdentifier, alg_id};
 
 use super::{
-    IdentityError,
+    HostName, IdentityError,
     x509::{PublicKey, Request},
 };
 
-/// Longest accepted request in bytes. Requests of this project have about 160.
+/// Longest accepted request in bytes. Requests of this project have about 200, plus their hosts.
 pub const MAX_REQUEST: usize = 4 << 10;
 
 /// Supported kind of key.
@@ -43,16 +43,22 @@ const KINDS: [SupportedKey; 2] = [
 /// # Errors
 /// The key cannot sign.
 pub fn make(key: &SigningKey) -> Result<Vec<u8>, IdentityError> {
+    for_hosts(key, &[])
+}
+
+/// [`make`] for a member whose certificate is to name `hosts`.
+pub(crate) fn for_hosts(key: &SigningKey, hosts: &[HostName]) -> Result<Vec<u8>, IdentityError> {
     let mut params = CertificateParams::default();
+    params.subject_alt_names = hosts.iter().filter_map(HostName::alt_name).collect();
     params.distinguished_name = DistinguishedName::new();
     let request = params.serialize_request(key).map_err(issue_error)?;
     Ok(request.der().to_vec())
 }
 
-/// [`make`] for the key of an existing certificate, which may be of an unsupported kind.
-pub(super) fn of(key: &PrivateKey) -> Result<Vec<u8>, IdentityError> {
+/// [`for_hosts`] for the key of an existing certificate, which may be of an unsupported kind.
+pub(super) fn of(key: &PrivateKey, hosts: &[HostName]) -> Result<Vec<u8>, IdentityError> {
     let key = key.signing_key().map_err(|_| IdentityError::KeyNotCertified)?;
-    make(&key)
+    for_hosts(&key, hosts)
 }
 
 pub(super) fn issue_error(error: impl std::fmt::Display) -> IdentityError {
@@ -74,6 +80,8 @@ pub fn request_key(request: &[u8]) -> Result<[u8; 32], IdentityError> {
 pub(super) struct ProvenKey {
     kind: KeyKind,
     public: Vec<u8>,
+    /// Hosts that the request asks for.
+    pub(super) hosts: Vec<HostName>,
 }
 
 impl ProvenKey {
@@ -85,6 +93,7 @@ impl ProvenKey {
         Some(Self {
             kind: known.kind,
             public: key.bytes.clone(),
+            hosts: Vec::new(),
         })
     }
 
@@ -92,7 +101,7 @@ impl ProvenKey {
         sha256(&self.public)
     }
 
-    /// Reads the key in `request` and verifies the request's signature with it. Ignores all other fields.
+    /// Reads the key and the hosts in `request`, and verifies its signature. Ignores all other fields.
     pub(super) fn read(request: &[u8]) -> Result<Self, IdentityError> {
         let bad = |cause| IdentityError::BadRequest { cause };
         if request.len() > MAX_REQUEST {
@@ -120,6 +129,7 @@ impl ProvenKey {
             return Ok(Self {
                 kind: known.kind,
                 public,
+                hosts: parsed.hosts,
             });
         }
         Err(bad("it is not signed by the Ed25519 or P-256 key it is for"))

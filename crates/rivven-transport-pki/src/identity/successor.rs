@@ -69,6 +69,8 @@ impl CertificateAuthority {
             let name = name.try_into().map_err(issue_error)?;
             params.subject_alt_names.push(SanType::DnsName(name));
         }
+        let addresses = read.ip_addresses().into_iter().map(SanType::IpAddress);
+        params.subject_alt_names.extend(addresses);
         describe_holder(&mut params, is_for(KeyUsage::server_auth()), &key);
         self.certify(&params, &key, None)
     }
@@ -104,7 +106,7 @@ mod tests {
     use rivven_types::ClusterId;
 
     use super::*;
-    use crate::identity::{check::certificates, dns_name};
+    use crate::identity::{CLUSTER_DNS_NAME, check::certificates, dns_name};
 
     #[test]
     fn members_keep_their_dns_names() {
@@ -117,6 +119,10 @@ mod tests {
         let earlier = read(old.issue(member).unwrap().cert_pem());
         let issued = read(&new.replace(&earlier[0], &read(old.cert_pem())).unwrap());
         let issued = EndEntityCert::try_from(&issued[0]).unwrap();
-        assert!(issued.valid_dns_names().eq([dns_name(member).as_str()]));
+        assert!(
+            issued
+                .valid_dns_names()
+                .eq([dns_name(member).as_str(), CLUSTER_DNS_NAME])
+        );
     }
 }

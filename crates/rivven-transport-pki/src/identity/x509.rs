@@ -1,6 +1,6 @@
 //! Fields of certificates and signing requests. `x509-cert` decodes them, and `webpki` verifies certificates.
 
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
 
 use der::{
     Any, Decode, Encode as _, EncodeValue, Result, Sequence, Tag, Tagged,
@@ -14,9 +14,11 @@ use x509_cert::{
         pkix::{KeyUsage, NameConstraints, SubjectAltName, SubjectKeyIdentifier, name::GeneralName},
     },
     name::Name,
-    request::CertReq,
+    request::{CertReq, ExtensionReq},
     time::Validity,
 };
+
+use super::host::{HostName, ip_of};
 
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 
@@ -75,6 +77,8 @@ pub(crate) struct Request {
     /// Algorithm identifier of the signature.
     pub(crate) algorithm: Vec<u8>,
     pub(crate) signature: Vec<u8>,
+    /// Hosts that the certificate is to name.
+    pub(crate) hosts: Vec<HostName>,
 }
 
 impl Certificate {
@@ -138,16 +142,32 @@ impl Certificate {
             .is_none_or(|usage| usage.is_ok_and(|usage| usage.key_cert_sign()))
     }
 
+    fn alt_names(&self) -> Vec<GeneralName> {
+        let names = self.extension::<SubjectAltName>().and_then(Result::ok);
+        names.map(|names| names.0).unwrap_or_default()
+    }
+
+    /// Hosts among the subject's alternative names.
+    pub(super) fn hosts(&self) -> Vec<HostName> {
+        HostName::among(&self.alt_names())
+    }
+
+    /// IP addresses among the subject's alternative names.
+    pub(super) fn ip_addresses(&self) -> Vec<IpAddr> {
+        let address = |name| match name {
+            GeneralName::IpAddress(bytes) => ip_of(bytes.as_bytes()),
+            _ => None,
+        };
+        self.alt_names().into_iter().filter_map(address).collect()
+    }
+
     /// URIs among the subject's alternative names.
     pub(super) fn uris(&self) -> Vec<String> {
-        let Some(Ok(SubjectAltName(names))) = self.extension() else {
-            return Vec::new();
-        };
         let uri = |name| match name {
             GeneralName::UniformResourceIdentifier(uri) => Some(uri.to_string()),
             _ => None,
         };
-        names.into_iter().filter_map(uri).collect()
+        self.alt_names().into_iter().filter_map(uri).collect()
     }
 
     /// Names that this authority permits or excludes (RFC 5280, section 4.2.1.10).
@@ -212,8 +232,20 @@ impl Request {
             key: PublicKey::of(&request.info.public_key)?,
             algorithm: content(&request.algorithm)?,
             signature: request.signature.raw_bytes().to_vec(),
+            hosts: HostName::among(&requested_names(&request).unwrap_or_default()),
         })
     }
+}
+
+/// Alternative names in the extension request of `request` (RFC 2985, section 5.4.2).
+fn requested_names(request: &CertReq) -> Option<Vec<GeneralName>> {
+    let mut attributes = request.info.attributes.iter();
+    let attribute = attributes.find(|attribute| attribute.oid == ExtensionReq::OID)?;
+    let encoded = attribute.values.iter().next()?.to_der().ok()?;
+    let mut extensions = Vec::<Extension>::from_der(&encoded).ok()?.into_iter();
+    let found = extensions.find(|extension| extension.extn_id == SubjectAltName::OID)?;
+    let names = SubjectAltName::from_der(found.extn_value.as_bytes()).ok()?;
+    Some(names.0)
 }
 
 impl PublicKey {

@@ -3,7 +3,7 @@
 pub(crate) mod content;
 mod text;
 
-use std::fmt;
+use std::{fmt, num::NonZeroU8};
 
 use rivven_crypto::{EntropyError, hkdf_sha256, random_bytes};
 use rivven_types::{ClusterId, NodeId, PeerAddr, explain};
@@ -87,6 +87,7 @@ pub struct JoinToken {
     node: NodeId,
     expires_s: u64,
     addresses: Vec<PeerAddr>,
+    founders: Option<NonZeroU8>,
 }
 
 impl fmt::Debug for JoinToken {
@@ -161,7 +162,21 @@ impl JoinToken {
             node: spec.node,
             expires_s: spec.expires_s,
             addresses: spec.addresses,
+            founders: None,
         })
+    }
+
+    /// Tells the joining node the cluster's setting `raft.founders`.
+    #[must_use]
+    pub const fn with_founders(mut self, founders: Option<NonZeroU8>) -> Self {
+        self.founders = founders;
+        self
+    }
+
+    /// Setting `raft.founders` of the cluster, if it has one.
+    #[must_use]
+    pub const fn founders(&self) -> Option<NonZeroU8> {
+        self.founders
     }
 
     /// Identifier of the token in the ledger.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use rivven_crypto::{EntropyError, SigningKey};
+use rivven_crypto::{EntropyError, KeyKind, SigningKey};
 use rivven_transport_rpc::{CallCtx, Method, MethodSpec, Rejection};
 use rivven_transport_seal::internal::FileMode;
 use rivven_types::{ErrorClass, Explain as _, PeerAddr, explain, internal::encoding};
@@ -18,8 +18,8 @@ use zeroize::{Zeroize as _, Zeroizing};
 use super::{Join, JoinResponse, JoinToken};
 use crate::{
     identity::{
-        CA_FILE, CERT_FILE, CertificateName, GOSSIP_KEY_FILE, IdentityError, KEY_FILE, NodeIdentity,
-        SanTemplate, Subject, read_key,
+        CA_FILE, CERT_FILE, CertificateName, GOSSIP_KEY_FILE, HostName, IdentityError, KEY_FILE,
+        NodeIdentity, SanTemplate, Subject, read_key,
     },
     quic::{JoinCallError, Lookups, call_issuer},
 };
@@ -95,10 +95,23 @@ explain! {
 /// # Errors
 /// [`JoinError`].
 pub async fn join(token: &JoinToken, dir: &Path, timeout: Duration) -> Result<(), JoinError> {
+    join_with_hosts(token, &[], dir, timeout).await
+}
+
+/// [`join`] for a certificate that names `hosts`, so that HTTPS clients can verify the node.
+///
+/// # Errors
+/// [`JoinError`].
+pub async fn join_with_hosts(
+    token: &JoinToken,
+    hosts: &[HostName],
+    dir: &Path,
+    timeout: Duration,
+) -> Result<(), JoinError> {
     let deadline = CallCtx::timeout(timeout).deadline;
     let lookups = Lookups::default();
     let key = Directory(dir).key()?;
-    let asked = token.request(&key)?;
+    let asked = token.request(&key, hosts)?;
     // Allocated at full size: growing the buffer would leave copies of the secret in memory.
     let mut body = Zeroizing::new(vec![0; <Join as Method>::MAX_REQUEST]);
     // Encoding cannot fail: the request fits into the buffer.
@@ -129,7 +142,8 @@ pub async fn join(token: &JoinToken, dir: &Path, timeout: Duration) -> Result<()
 
 impl JoinError {
     /// Whether another attempt, or another address, cannot help.
-    fn is_final(&self) -> bool {
+    #[must_use]
+    pub fn is_final(&self) -> bool {
         match self {
             Self::Refused(rejection) => rejection.explain().class != ErrorClass::Unavailable,
             Self::Unreachable { .. } | Self::Interrupted { .. } => false,
@@ -207,7 +221,8 @@ impl Directory<'_> {
         {
             return Err(IdentityError::Exists { path }.into());
         }
-        let key = SigningKey::generate()?;
+        // Browsers do not accept Ed25519.
+        let key = SigningKey::generate_of(KeyKind::P256)?;
         let written =
             rivven_disk::create_dir(self.0).and_then(|()| FileMode::Secret.create(&path, &key.to_pem()));
         written.map_err(unwritable(&path))?;

@@ -7,6 +7,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use quinn::{ConnectionError, VarInt};
+use rivven_transport_pki::internal::{operator_on_host, rights_on_host};
 use rivven_transport_rpc::{FairPermit, internal::Dialler, plain_addr};
 use tokio::time::timeout;
 use tracing::debug;
@@ -109,11 +110,21 @@ async fn greet(
     let certified = shared.certify(&connection, Side::Dialled)?;
     // Without a permit there, the connection can still be replaced, like that of a stranger.
     permit.move_to(&shared.incoming.hellos, certified.name.subject.clone());
-    let name = certified.name;
+    let mut name = certified.name;
     let expired = certified.expired;
-    let rights = certified.rights;
+    let mut rights = certified.rights;
     let (send, recv) = begun.streams.insert(connection.accept_bi().await?);
-    let hello = receive_hello(shared, &connection, recv, &name).await?;
+    let hello = receive_hello(shared, &connection, recv).await?;
+    // A command on a node's host has that node's certificate, and greets like an operator. The guard of the connection
+    // still ends it if the node is removed or revoked.
+    if hello.identity.node == 0
+        && !expired
+        && let Some(operator) = operator_on_host(&name.subject)
+    {
+        rights = rights_on_host(&operator, plain_addr(connection.remote_address()));
+        name.subject = operator;
+    }
+    shared.check_hello(&hello, &name)?;
     let admitted = admit(shared, &connection, &hello, (&name.subject, expired))?;
     if shared.is_closing() {
         return Err(Refusal::ShuttingDown.into());

@@ -18,7 +18,7 @@ use super::{
     shared::Shared,
     trust::Side,
 };
-use crate::identity::{CertificateName, Holder, Subject};
+use crate::identity::{Holder, Subject};
 
 /// Result of the hellos on a dialled connection.
 pub(super) struct Dialled {
@@ -95,7 +95,8 @@ async fn greet(
         hello.early_answers = Some(EarlyAnswers::default());
     }
     write_hello(send, &hello).await.map_err(|_| broken(connection))?;
-    let hello = receive_hello(shared, connection, recv, &name).await?;
+    let hello = receive_hello(shared, connection, recv).await?;
+    shared.check_hello(&hello, &name)?;
     let registration = register(shared, connection, purpose, &hello.identity)?;
     shared.observe(hello.identity.node, hello.observed.ip());
     Ok(Dialled {
@@ -108,17 +109,14 @@ async fn greet(
     })
 }
 
-/// Reads the hello of the node that is certified as `name`.
+/// Reads the hello of the peer. The caller compares it with the certificate.
 pub(super) async fn receive_hello(
     shared: &Shared,
     connection: &Connection,
     recv: &mut RecvStream,
-    name: &CertificateName,
 ) -> Result<Hello, HelloError> {
     let bytes = read_hello(recv).await.map_err(|_| broken(connection))?;
-    let hello = Hello::decode(&bytes, shared.versions)?;
-    shared.check_hello(&hello, name)?;
-    Ok(hello)
+    Ok(Hello::decode(&bytes, shared.versions)?)
 }
 
 /// Records the identity of the answering node, and its connection if that is for calls.

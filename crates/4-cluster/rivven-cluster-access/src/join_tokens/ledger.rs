@@ -1,30 +1,40 @@
 //! [`Ledger`]: validates join tokens against the replicated state, or before the founding against this process.
 
-use std::{sync::Weak, time::Duration};
+use std::{
+    path::Path,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use rivven_cluster_metadata::join_tokens::TokenCommand;
 use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_raft::Consistency;
-use rivven_transport::join::{KeyHash, MemoryLedger, TokenId, TokenLedger, TokenRefusal};
+use rivven_transport::{
+    TaskGroup,
+    join::{FirstTokens, KeyHash, MemoryLedger, TokenId, TokenLedger, TokenRefusal},
+};
 use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
 
 /// Timeout of a read and of a command. A joining node waits 10 s for its answer.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Join tokens. Each is stored either in this process or in the replicated state, and is consumed there.
+/// Join tokens. Each is stored in this process, in a file or in the replicated state, and is consumed there.
 #[derive(Debug)]
 pub(super) struct Ledger {
     /// Tokens issued by this process before the cluster was founded, for founders.
     early: MemoryLedger,
+    /// Tokens of `rivven-node init`.
+    first: Arc<FirstTokens>,
     raft: Weak<RaftHandle>,
 }
 
 impl Ledger {
-    pub(super) fn new(raft: Weak<RaftHandle>) -> Self {
+    pub(super) fn new(raft: Weak<RaftHandle>, tls_dir: &Path) -> Self {
         let early = MemoryLedger::default();
-        Self { early, raft }
+        let first = Arc::new(FirstTokens::of(tls_dir));
+        Self { early, first, raft }
     }
 
     /// Issues a token that only this process knows.
@@ -46,7 +56,13 @@ impl TokenLedger for Ledger {
         let raft = self.raft.upgrade();
         async move {
             let raft = raft.ok_or_else(|| unavailable(&"this node is stopping"))?;
-            replicated(&raft, token, node, key).await
+            let first = Arc::clone(&self.first);
+            let is_founded = raft.is_initialized();
+            let spending = TaskGroup::current().blocking(move || first.spend(token, node, key, is_founded));
+            match spending.await.map_err(|error| unavailable(&error))? {
+                Err(TokenRefusal::Unknown) => replicated(&raft, token, node, key).await,
+                spent => spent,
+            }
         }
         .boxed()
     }

@@ -1,5 +1,7 @@
 //! [`Rule`]: how the settings determine the founders of the cluster.
 
+use std::num::NonZeroU8;
+
 use serde::{Deserialize, Serialize};
 
 /// Rule that determines the founders of a cluster.
@@ -11,6 +13,17 @@ pub enum Rule {
     Count(u64),
     /// The node founds no cluster, and only joins one. Only nodes of 0.1.5 report this rule.
     Never,
+}
+
+impl Rule {
+    /// Number of founders, if the rule has one.
+    #[must_use]
+    pub fn count(self) -> Option<NonZeroU8> {
+        match self {
+            Self::Count(count) => u8::try_from(count).ok().and_then(NonZeroU8::new),
+            Self::Peers | Self::Never => None,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -45,6 +45,16 @@ impl Context {
         }
     }
 
+    /// QUIC address for a node that is yet to join. `None` in place of the loopback address that a lone node assumes.
+    pub fn address_for_joining(&self) -> Option<PeerAddr> {
+        let is_assumed = self.config.advertise_address.is_none()
+            && self.bound.ip().is_unspecified()
+            && self.transport.observed_ip().is_none();
+        let is_loopback = |addr: &PeerAddr| addr.as_socket_addr().is_some_and(|addr| addr.ip().is_loopback());
+        self.known_quic_address()
+            .filter(|addr| !(is_assumed && is_loopback(addr)))
+    }
+
     /// Address that this node had when the cluster was recovered from it.
     fn address_at_recovery(&self) -> Option<PeerAddr> {
         let founding = self.founders.accepted()?;

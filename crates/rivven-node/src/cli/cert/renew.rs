@@ -8,7 +8,8 @@ use rivven_cluster::{NodeId, StartError, monitoring::unix_ms};
 use rivven_transport::{
     Provider,
     identity::{
-        CERT_FILE, IdentityWatch, NodeIdentity, RELOAD_INTERVAL, SanTemplate, Validity, create_own, date_text,
+        CERT_FILE, HostName, IdentityWatch, NodeIdentity, RELOAD_INTERVAL, SanTemplate, Validity, create_own,
+        date_text,
     },
 };
 use rivven_types::codes;
@@ -49,6 +50,8 @@ pub(crate) struct RenewArgs {
 /// Certificate of one node, with the means to renew it.
 struct NodeCertificate {
     node: NodeId,
+    /// Hosts that a first certificate names.
+    hosts: Vec<HostName>,
     tls_dir: PathBuf,
     ca_key: PathBuf,
     template: SanTemplate,
@@ -99,6 +102,7 @@ impl NodeCertificate {
         let provider = Provider::by_name(&config.tls_provider).unwrap_or_default();
         Ok(Self {
             node: config.node_id,
+            hosts: Vec::from_iter(config.advertise_address.as_ref().and_then(HostName::of)),
             tls_dir: config.tls_dir.unwrap_or_default(),
             ca_key: args.ca_key,
             template,
@@ -142,7 +146,14 @@ impl NodeCertificate {
 
     /// Creates the certificate if it is missing, and renews it if it is due. The node's private key stays the same.
     fn renew_if_due(&self) -> Result<Checked, Failure> {
-        let is_new = create_own(&self.tls_dir, &self.ca_key, self.node, &self.template, self.life)?;
+        let is_new = create_own(
+            &self.tls_dir,
+            &self.ca_key,
+            self.node,
+            &self.template,
+            self.life,
+            &self.hosts,
+        )?;
         let identity = self.load()?;
         // Loaded before it is needed, so that a wrong key shows while the certificate still has time left.
         let authority = identity.authority(&self.ca_key)?;

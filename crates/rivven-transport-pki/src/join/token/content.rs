@@ -5,7 +5,7 @@ use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 
 use super::{JoinSecret, JoinToken};
 use crate::{
-    identity::{IdentityError, authority::sections, request},
+    identity::{HostName, IdentityError, authority::sections, request},
     join::JoinRequest,
 };
 
@@ -24,16 +24,17 @@ impl JoinToken {
         &self.secret
     }
 
-    /// Builds the request that redeems this token for a certificate. The certificate is requested for `key`.
+    /// Builds the request that redeems this token for a certificate. The certificate is requested for `key` and
+    /// `hosts`.
     ///
     /// # Errors
     /// The key cannot sign.
     #[doc(hidden)]
-    pub fn request(&self, key: &SigningKey) -> Result<JoinRequest, IdentityError> {
+    pub fn request(&self, key: &SigningKey, hosts: &[HostName]) -> Result<JoinRequest, IdentityError> {
         Ok(JoinRequest {
             node: self.node(),
             secret: self.secret.clone(),
-            request: request::make(key)?,
+            request: request::for_hosts(key, hosts)?,
         })
     }
 

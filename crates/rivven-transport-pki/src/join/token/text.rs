@@ -1,5 +1,7 @@
 //! Text format of a join token: `rivven-join-` followed by base32, with a checksum against typing errors.
 
+use std::num::NonZeroU8;
+
 use rivven_crypto::sha256;
 use rivven_types::{ClusterId, explain};
 use zeroize::Zeroizing;
@@ -12,6 +14,9 @@ const PREFIX: &str = "rivven-join-";
 
 /// Version of the layout. 0 is unstable.
 const VERSION: u8 = 0;
+
+/// Version of the layout that ends with the number of founders.
+const WITH_FOUNDERS: u8 = 1;
 
 /// Length of the fields before the addresses: version, cluster, authority, secret, node, expiry, number of
 /// addresses.
@@ -42,7 +47,7 @@ pub enum ParseTokenError {
 explain! {
     impl ParseTokenError -> &'static str {
         Self::NotAToken => JOIN_TOKEN_UNREADABLE("this is not a join token")
-            remedy("a token begins with rivven-join-, as `rivven-node cert join-token` prints it"),
+            remedy("a token begins with rivven-join-, as `rivven-node init` and `rivven-node cert join-token` print it"),
         Self::Character(position) =>
             JOIN_TOKEN_UNREADABLE("the join token has a character at position {position} that no token has")
             remedy("copy it again, without spaces or line breaks within"),
@@ -61,7 +66,7 @@ impl JoinToken {
     #[must_use]
     pub fn to_text(&self) -> Zeroizing<String> {
         let mut bytes = Zeroizing::new(Vec::with_capacity(MAX_TOKEN_TEXT));
-        bytes.push(VERSION);
+        bytes.push(self.founders.map_or(VERSION, |_| WITH_FOUNDERS));
         bytes.extend_from_slice(&self.cluster.to_bytes());
         bytes.extend_from_slice(&self.authority);
         bytes.extend_from_slice(&self.secret.0[..]);
@@ -73,6 +78,7 @@ impl JoinToken {
             bytes.extend_from_slice(&u16::try_from(text.len()).unwrap_or(u16::MAX).to_be_bytes());
             bytes.extend_from_slice(text.as_bytes());
         }
+        bytes.extend(self.founders.map(NonZeroU8::get));
         let digest = sha256(&bytes);
         bytes.extend_from_slice(digest.get(..CHECK).unwrap_or_default());
         base32::encode(PREFIX, &bytes)
@@ -102,11 +108,12 @@ impl JoinToken {
 
     fn read(body: &[u8]) -> Result<Self, ParseTokenError> {
         let malformed = ParseTokenError::Malformed;
-        match body.first() {
-            Some(&VERSION) => {}
+        let has_founders = match body.first() {
+            Some(&VERSION) => false,
+            Some(&WITH_FOUNDERS) => true,
             Some(version) => return Err(ParseTokenError::Version(*version)),
             None => return Err(malformed("it is empty")),
-        }
+        };
         let mut rest = Rest(body.get(1..).unwrap_or_default());
         if body.len() < FIXED {
             return Err(malformed("it is too short"));
@@ -125,6 +132,11 @@ impl JoinToken {
             let addr = text.and_then(|text| text.parse().ok());
             addresses.push(addr.ok_or_else(|| malformed("an address is invalid"))?);
         }
+        let mut founders = None;
+        if has_founders {
+            let [count] = rest.array().ok_or_else(short)?;
+            founders = Some(NonZeroU8::new(count).ok_or(malformed("it names no founders"))?);
+        }
         if !rest.0.is_empty() {
             return Err(malformed("it has trailing data"));
         }
@@ -135,7 +147,9 @@ impl JoinToken {
             expires_s,
             addresses,
         };
-        Self::with_secret(spec, secret).map_err(|_| malformed("it names no node, or no address to dial"))
+        let token = Self::with_secret(spec, secret);
+        let token = token.map_err(|_| malformed("it names no node, or no address to dial"))?;
+        Ok(token.with_founders(founders))
     }
 }
 

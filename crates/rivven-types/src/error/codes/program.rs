@@ -16,6 +16,14 @@ codes! {
     NO_HOLDER = "no-holder", Usage {
         "`cert issue` names no holder" => "add `--node`, `--client` or `--operator`",
     }
+    ALREADY_SET_UP = "already-set-up", Conflict {
+        "`init` or `join` found the files of another node on this host. Nothing was changed"
+            => "start that node, or move its files away and keep them",
+    }
+    NOT_SET_UP = "not-set-up", Usage {
+        "the command names no configuration file, and neither `init` nor `join` has written one on this host"
+            => "run one of them as this user, or name a file with `--config`",
+    }
     NOT_A_CLIENT = "not-a-client", Usage {
         "a command or a client program uses the certificate of a node"
             => "create one with `cert issue --operator NAME`, or `--client NAME` for a program",

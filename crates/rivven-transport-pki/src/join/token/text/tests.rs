@@ -33,6 +33,18 @@ fn golden_vector() {
 }
 
 #[test]
+fn version_1_appends_the_number_of_founders() {
+    let plain = token(&["node1:9093"]);
+    let with_founders = plain.clone().with_founders(NonZeroU8::new(3));
+    let body = |token: &JoinToken| {
+        let bytes = decode(&token.to_text()[PREFIX.len()..]).unwrap();
+        bytes[..bytes.len() - CHECK].to_vec()
+    };
+    assert_eq!(body(&with_founders), [&[1], &body(&plain)[1..], &[3]].concat());
+    assert_eq!(JoinToken::parse(&with_founders.to_text()), Ok(with_founders));
+}
+
+#[test]
 fn a_token_is_parsed_regardless_of_case_and_surrounding_space() {
     for addresses in [&["node1:9093"][..], &["10.0.0.5:1", "[::1]:2", "c:3", "d:4"]] {
         let token = token(addresses);
