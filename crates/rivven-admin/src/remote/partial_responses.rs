@@ -9,12 +9,12 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use http_body_util::BodyExt as _;
-use hyper::Response;
+use hyper::{Response, header::CONTENT_LENGTH};
 use rivven_cluster::membership::InstanceId;
 use rivven_types::codes;
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use super::wire::{AnswerPart, MAX_PART_BYTES, RemoteAnswer, header_list};
@@ -64,6 +64,8 @@ struct Rest {
     body: Body,
     /// True if the last frame was a full piece, which another one follows without a wait.
     is_flowing: bool,
+    /// Bytes that are missing from the announced length. A caller that has all bytes need not ask for the end.
+    unsent: Option<u64>,
 }
 
 impl PartialResponses {
@@ -74,7 +76,9 @@ impl PartialResponses {
         response: Response<Body>,
     ) -> RemoteAnswer {
         let (head, body) = response.into_parts();
-        let (bytes, next) = match Rest::of(body).next_part(Instant::now()).await {
+        let length = head.headers.get(CONTENT_LENGTH);
+        let length = length.and_then(|value| value.to_str().ok()?.parse().ok());
+        let (bytes, next) = match Rest::of(body, length).next_part(Instant::now()).await {
             Some((bytes, None)) => (bytes, None),
             Some((bytes, Some(rest))) => match self.keep(caller, rest) {
                 Some(number) => (bytes, Some(number)),
@@ -141,11 +145,12 @@ impl PartialResponses {
 }
 
 impl Rest {
-    const fn of(body: Body) -> Self {
+    const fn of(body: Body, unsent: Option<u64>) -> Self {
         Self {
             taken: Bytes::new(),
             body,
             is_flowing: false,
+            unsent,
         }
     }
 
@@ -157,8 +162,14 @@ impl Rest {
         loop {
             let fits = self.taken.len().min(MAX_PART_BYTES - part.len());
             part.extend_from_slice(&self.taken.split_to(fits));
+            self.unsent = self.unsent.map(|unsent| unsent.saturating_sub(fits as u64));
             if !self.taken.is_empty() {
                 return Some((part.freeze(), Some(self)));
+            }
+            if self.unsent == Some(0) {
+                // The source of the body frees its own resources before it ends.
+                let _end = timeout(FILL_TIMEOUT, self.body.frame()).await;
+                return Some((part.freeze(), None));
             }
             let frame = if part.is_empty() {
                 timeout_at(until, self.body.frame()).await.ok()
@@ -253,6 +264,27 @@ mod tests {
             );
         }
         assert_eq!(answers.next(CALLER, 1).await, None, "the end was sent");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_answer_keeps_no_place_once_its_announced_bytes_are_sent() {
+        let answers = Arc::new(PartialResponses::default());
+        for length in [1_usize, 3] {
+            for _ in 0..=MAX_UNFINISHED_ANSWERS {
+                let mut response = endless(2 * FILL_TIMEOUT);
+                response.headers_mut().insert(CONTENT_LENGTH, length.into());
+                let answer = answers.begin(CALLER, response).await;
+                assert_eq!(answer.status, 200);
+                let mut part = answer.part;
+                let mut received = part.bytes.len();
+                while received < length {
+                    part = answers.next(CALLER, part.next.unwrap()).await.unwrap();
+                    received += part.bytes.len();
+                }
+                assert_eq!((received, part.next), (length, None));
+            }
+        }
+        assert!(answers.table().answers.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
