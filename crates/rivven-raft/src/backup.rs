@@ -55,7 +55,7 @@ explain! {
     impl BackupError -> &'static str {
         Self::Read(error @ ReadError::NoLeader { .. }) => from(error)
             remedy(
-                "if the quorum does not return, save what this node has with `rivven-node snapshot save \
+                "if the quorum does not return, save what this node has with `rivven-node backup save FILE --only keys \
                  --stale`, `GET /v1/snapshot?consistency=stale` or the backup option `stale`",
             ),
         Self::Read(error) => from(error),

@@ -154,7 +154,7 @@ explain! {
             remedy("use another copy of it, or an older backup"),
         Self::BackupCompressed { path, program } =>
             BACKUP_COMPRESSED("the backup {} is compressed with {program}", path.display())
-            remedy("decompress it, or pipe it in: `{program} -dc FILE | rivven-node snapshot verify -`"),
+            remedy("decompress it, or pipe it in: `{program} -dc FILE | rivven-node backup verify -`"),
         #[cfg(feature = "signed-backups")]
         Self::BackupNotAuthentic { path, cause } =>
             BACKUP_NOT_AUTHENTIC("the backup {} is not authentic: {cause}", path.display())
@@ -164,7 +164,7 @@ explain! {
                 path.display(),
             )
             remedy(
-                "use another copy, or restore it with `--unsigned` if you trust everybody who could write \
+                "use another copy, or restore it with `--any-signer` if you trust everybody who could write \
                  to it",
             ),
         Self::BackupNotUnderstood { path, cause } => BACKUP_NOT_UNDERSTOOD(

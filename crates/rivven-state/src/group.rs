@@ -153,7 +153,7 @@ impl Group {
     fn note_log_failure(&self, cause: Option<String>, log: LogState) {
         let log_failure = match &cause {
             Some(cause) => format!("its log cannot be used: {cause}; unless a leader of the state gives it a new one, put the newest copy back"),
-            None => "it has no log, and waits for a leader of the state to admit it; if no other node has a log, put it back, or restore `rivven-node snapshot save --stale FILE`".to_owned(),
+            None => "it has no log, and waits for a leader of the state to admit it; if no other node has a log, put it back, or restore `rivven-node backup save FILE --only keys --stale`".to_owned(),
         };
         if cause.is_some() && self.view.borrow().log_failure.as_ref() != Some(&log_failure) {
             tracing::error!(

@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_REMOVED: usize = 128;
 
 const RESTORING_REMEDY: &str =
-    "if `rivven-node records restore` has ended, repeat that command, or delete the topic";
+    "if `rivven-node backup restore` has ended, repeat that command, or delete the topic";
 
 /// Error of a call to a topic that is being restored.
 pub(super) fn restoring(topic: &str) -> Explanation {

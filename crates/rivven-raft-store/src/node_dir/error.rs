@@ -148,7 +148,7 @@ explain! {
         Self::RestoreUnfinished { path } =>
             RESTORE_UNFINISHED("the restore of a backup into {} has not finished", path.display())
             remedy(
-                "wait for it, or repeat `rivven-node snapshot restore`. To start empty instead, delete \
+                "wait for it, or repeat `rivven-node backup restore`. To start empty instead, delete \
                  the `.partial` files in that directory, and those beside it that begin with its name",
             ),
         Self::IdentityMissing { path } => DATA_DIR_IDENTITY_MISSING(

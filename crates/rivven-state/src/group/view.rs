@@ -68,7 +68,7 @@ impl View {
         };
         Some(format!(
             "its log ends at command {end}, but it has had command {known}: `states/{name}` is an old copy on the voters; put \
-             the newest copies back, or accept the loss by a restore of `rivven-node snapshot save --stale FILE`"
+             the newest copies back, or accept the loss by a restore of `rivven-node backup save FILE --only keys --stale`"
         ))
     }
 }

@@ -176,7 +176,7 @@ impl Action {
             Kind::ElectLeaders => self.election(program.words("topic elect")),
             Kind::ChangeTopic => self.change(program.words("topic change").operand(topic?)),
             Kind::Rebalance => program.words("rebalance start"),
-            Kind::SaveBackup => program.words("snapshot save FILE"),
+            Kind::SaveBackup => program.words("backup save FILE --only keys"),
             Kind::Recover => program.words("recover --plan").option("--data-dir", path),
             Kind::Start
             | Kind::Restart

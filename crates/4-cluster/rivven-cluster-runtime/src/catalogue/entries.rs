@@ -424,7 +424,7 @@ catalogue! {
     /// A file of the data directory was deleted or replaced while the node was running. What the node writes now will
     /// be missing at its next start.
     FilesMissing("files-missing", Degraded, "files of its data directory are gone") {
-        remedy: "do not restart the node yet, because its memory may hold the last copy of the data. First stop the clients, and save a backup with `rivven-node snapshot save FILE`. Add `--stale` if there is no quorum. Then wait as long as another finding says to keep a node running. After that, if the other voters have their files, restart this node or replace it. A restart restores single missing files. If the other voters have lost their files too, restore the backup",
+        remedy: "do not restart the node yet, because its memory may hold the last copy of the data. First stop the clients, and save a backup with `rivven-node backup save FILE --only keys`. Add `--stale` if there is no quorum. Then wait as long as another finding says to keep a node running. After that, if the other voters have their files, restart this node or replace it. A restart restores single missing files. If the other voters have lost their files too, restore the backup",
         command: OnNode("ls -la {data_dir}"),
         actions: &[SaveBackup, Restart],
         last_resorts: &[RestoreBackup],

@@ -29,7 +29,7 @@ codes! {
     }
     BACKUP_NOT_SIGNED = "backup-not-signed", Failed {
         "the backup has no signature"
-            => "use a signed copy, or restore it with `--unsigned` if you trust everybody who could write \
+            => "use a signed copy, or restore it with `--any-signer` if you trust everybody who could write \
                 to it",
     }
     BACKUP_NOT_UNDERSTOOD = "backup-not-understood", Failed {
@@ -81,7 +81,7 @@ codes! {
     RESTORE_UNFINISHED = "restore-unfinished", Conflict {
         "a restore into the data directory is running" => "wait until it has ended",
         "a restore into the data directory was interrupted"
-            => "repeat `snapshot restore`. To start with an empty directory instead, delete the \
+            => "repeat `backup restore`. To start with an empty directory instead, delete the \
                 `.partial` files in it. Also delete the `.partial` files beside the directory whose names \
                 begin with its name",
     }

@@ -15,7 +15,7 @@ codes! {
     }
     TOPIC_RESTORING = "topic-restoring", Unavailable {
         "the restore of this topic is not finished"
-            => "wait for `records restore`; if it has ended, [repeat \
+            => "wait for `backup restore`; if it has ended, [repeat \
                 it](operating/back-up-records.md#restore), or delete the topic",
     }
     TOPIC_NOT_RESTORING = "topic-not-restoring", Conflict {

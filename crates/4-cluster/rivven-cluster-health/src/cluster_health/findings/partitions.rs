@@ -126,8 +126,8 @@ fn saved_records(survey: &Survey) -> Vec<&BackupNote> {
 
 /// Sentences about how lost records return from a backup.
 fn restore_advice(survey: &Survey) -> String {
-    const REMEDY: &str = "A topic that has lost all records returns from a backup with `rivven-node backup restore DIR`, \
-                          or `rivven-node records restore DIR --fill`.";
+    const REMEDY: &str =
+        "A topic that has lost all records returns from a backup with `rivven-node backup restore DIR`.";
     let describe = |note: &BackupNote| match note.taken_s {
         Some(taken_s) => format!("a {note}, of {} or later", date_text(taken_s)),
         None => format!("a {note}"),

@@ -191,8 +191,8 @@ fn conclude(
         _ if lacks_stores => {
             let cause = "no replica of any partition has data";
             let remedy = "if a volume is not mounted or a path is wrong, restart the nodes with their storage. If \
-                          you have a backup, run `rivven-node backup restore DIR`, or `rivven-node records restore \
-                          DIR --fill`, before anything is appended. If the data is gone for good, or none was \
+                          you have a backup, run `rivven-node backup restore DIR`, \
+                          before anything is appended. If the data is gone for good, or none was \
                           written, add --accept-loss";
             return Err(Failure::new(codes::NO_REPLICA_TO_ELECT, cause).with_remedy(remedy));
         }
