@@ -1,12 +1,16 @@
 //! [`ConfigError`]: a configuration error and its source position.
 
+mod excerpt;
 pub(super) mod origin;
 
 use std::{fmt, path::Path};
 
 use rivven_types::{Code, Explain, Explanation, codes};
 
-use self::origin::Origin;
+use self::{
+    excerpt::{Excerpt, abridged},
+    origin::Origin,
+};
 
 /// Kind of a configuration error. Nothing was started or changed; correct the configuration and try again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +70,7 @@ impl ConfigError {
     pub(super) fn new(kind: ConfigErrorKind, origin: Origin, message: impl Into<String>) -> Self {
         Self(Box::new(Diagnostic {
             kind,
-            message: message.into(),
+            message: abridged(&message.into()).into_owned(),
             origin,
             help: Vec::new(),
             is_private: false,
@@ -80,7 +84,7 @@ impl ConfigError {
     }
 
     pub(super) fn help(mut self, help: impl Into<String>) -> Self {
-        self.0.help.push(help.into());
+        self.0.help.push(abridged(&help.into()).into_owned());
         self
     }
 
@@ -168,22 +172,14 @@ impl fmt::Display for ConfigError {
                 gutter = line.to_string().len();
                 write!(f, "\n{:gutter$}--> {}:{line}:{column}", "", file.name)?;
                 write!(f, "\n{:gutter$} |", "")?;
-                let excerpt = file.line(*line);
-                // A tab counts as one character to the parser, so it is shown as one space.
-                write!(f, "\n{line} | {}", excerpt.replace('\t', " "))?;
-                let indent = column.saturating_sub(1);
-                write!(
-                    f,
-                    "\n{:gutter$} | {:indent$}{}",
-                    "",
-                    "",
-                    "^".repeat((*width).max(1))
-                )?;
+                let Excerpt { text, indent, width } = Excerpt::new(file.line(*line), *column, *width);
+                write!(f, "\n{line} | {text}")?;
+                write!(f, "\n{:gutter$} | {:indent$}{}", "", "", "^".repeat(width))?;
             }
             Origin::Variable { name, value } => {
-                write!(f, "\n --> environment variable {name}={value}")?;
+                write!(f, "\n --> environment variable {name}={}", abridged(value))?;
             }
-            Origin::Flag { name, value } => write!(f, "\n --> {name} {value}")?,
+            Origin::Flag { name, value } => write!(f, "\n --> {name} {}", abridged(value))?,
         }
         for line in help {
             write!(f, "\n{:gutter$} = help: {line}", "")?;

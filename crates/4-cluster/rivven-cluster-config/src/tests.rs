@@ -1,6 +1,7 @@
 //! Valid configurations are read correctly; each error is reported at its position with a remedy.
 
 mod remedies;
+mod sizes;
 
 use std::{fs, path::Path};
 

@@ -13,6 +13,7 @@ pub(crate) enum Origin {
         file: Arc<File>,
         line: usize,
         column: usize,
+        /// Characters of the value, which may go on in further lines.
         width: usize,
     },
     /// Environment variable.
@@ -29,10 +30,7 @@ impl Origin {
         if line == 0 {
             return Self::Unknown;
         }
-        let excerpt = file.line(line);
-        // The marker of a value that spans several lines ends at the end of the first line.
-        let rest = excerpt.chars().count().saturating_sub(column - 1);
-        let width = number(location.span().len()).clamp(1, rest.max(1));
+        let width = number(location.span().len());
         let file = Arc::clone(file);
         Self::File {
             file,
@@ -47,6 +45,8 @@ impl Origin {
 pub(crate) struct File {
     pub(crate) name: String,
     pub(crate) text: String,
+    /// Offset of the first byte of each line.
+    line_starts: Vec<usize>,
 }
 
 /// Leaves out the text, which may hold the secrets of a program's section.
@@ -57,9 +57,20 @@ impl fmt::Debug for File {
 }
 
 impl File {
+    pub(crate) fn new(name: &str, text: &str) -> Self {
+        let after_breaks = text.match_indices('\n').map(|(at, _)| at + 1);
+        Self {
+            name: name.to_owned(),
+            text: text.to_owned(),
+            line_starts: std::iter::once(0).chain(after_breaks).collect(),
+        }
+    }
+
     /// Line `number`, counted from 1; empty if the file is shorter.
     pub(crate) fn line(&self, number: usize) -> &str {
-        self.text.lines().nth(number.saturating_sub(1)).unwrap_or("")
+        let start = self.line_starts.get(number.saturating_sub(1));
+        let rest = start.and_then(|start| self.text.get(*start..));
+        rest.and_then(|rest| rest.lines().next()).unwrap_or("")
     }
 }
 

@@ -223,12 +223,16 @@ pub(crate) fn plain(key: &str) -> String {
 
 /// Suggests the key among `known` whose spelling is similar to that of `key`.
 pub(crate) fn similar(key: &str, known: &[&str]) -> Option<String> {
+    // At most a third of the letters may differ.
+    let allowed = (key.len() / 3).max(1);
+    let key = plain(key);
     let (distance, name) = known
         .iter()
-        .map(|name| (strsim::damerau_levenshtein(&plain(key), &plain(name)), name))
+        // A comparison takes the product of the lengths, and a far longer key resembles no name.
+        .filter(|name| key.len() <= 4 * name.len())
+        .map(|name| (strsim::damerau_levenshtein(&key, &plain(name)), name))
         .min()?;
-    // At most a third of the letters may differ.
-    (distance <= (key.len() / 3).max(1)).then(|| format!("did you mean `{name}`?"))
+    (distance <= allowed).then(|| format!("did you mean `{name}`?"))
 }
 
 /// Suggests the known key that was probably meant: a similar spelling here, or the same name in another section.

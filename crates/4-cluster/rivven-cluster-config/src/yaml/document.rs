@@ -4,13 +4,19 @@ use std::{fmt, sync::Arc};
 
 use encoding_rs::UTF_8;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_saphyr::{DuplicateKeyPolicy, Spanned};
+use serde_saphyr::{DuplicateKeyPolicy, Spanned, budget::BudgetBreach};
 
 use super::syntax;
 use crate::{
     ConfigError, ConfigErrorKind,
     error::origin::{File, Origin},
 };
+
+/// Most keys and values in a file, with the copies that aliases make. The settings of 128 nodes need about 400.
+pub(crate) const MAX_VALUES: usize = 20_000;
+
+/// Most bytes in all keys and values, with the copies that aliases make.
+pub(crate) const MAX_TEXT_BYTES: usize = 4 << 20;
 
 /// Tree of settings from one source.
 pub(crate) struct Document {
@@ -61,10 +67,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
 
 impl Document {
     pub(crate) fn parse(text: &str, origin: &str) -> Result<Self, ConfigError> {
-        let file = Arc::new(File {
-            name: origin.to_owned(),
-            text: text.to_owned(),
-        });
+        let file = Arc::new(File::new(origin, text));
         // The parser passes duplicate keys through; the reader reports them with both positions.
         let options = serde_saphyr::options! {
             duplicate_keys: DuplicateKeyPolicy::PassThrough,
@@ -72,12 +75,21 @@ impl Document {
             strict_booleans: true,
             // YAML 1.2 reads `0X1F` as a text.
             lowercase_radix_prefixes_only: true,
+            budget: serde_saphyr::budget! {
+                max_nodes: MAX_VALUES,
+                max_total_scalar_bytes: MAX_TEXT_BYTES,
+                // Each open anchor keeps a copy of its values.
+                max_recorded_anchor_events: 10 * MAX_VALUES,
+            },
         };
         // Templates may leave a line `---` at the end; it begins an empty document, which is skipped.
         let documents: Result<Vec<Spanned<Tree>>, _> =
             serde_saphyr::from_multiple_with_options(&file.text, options);
         let mut documents = documents
-            .map_err(|error| syntax::explain(&error, &file))?
+            .map_err(|error| match exceeded_limit(&error) {
+                Some(limit) => syntax::too_large(&error, &file, &limit),
+                None => syntax::explain(&error, &file),
+            })?
             .into_iter();
         let root = documents.next().map_or_else(
             || Node {
@@ -194,6 +206,18 @@ pub(crate) fn unquoted(text: &str) -> &str {
         // In a list, the quotes at both ends belong to the first and last item.
         Some(inner) if !inner.contains(['"', '\'']) => inner,
         _ => text,
+    }
+}
+
+/// Limit at which the parser has stopped, if it is one of this module.
+fn exceeded_limit(error: &serde_saphyr::Error) -> Option<String> {
+    let serde_saphyr::Error::Budget { breach, .. } = error.original_error() else {
+        return None;
+    };
+    match breach {
+        BudgetBreach::Nodes { .. } => Some(format!("{MAX_VALUES} keys and values")),
+        BudgetBreach::ScalarBytes { .. } => Some(format!("{MAX_TEXT_BYTES} bytes of text")),
+        _ => None,
     }
 }
 

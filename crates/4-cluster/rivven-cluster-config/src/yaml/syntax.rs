@@ -11,9 +11,7 @@ use crate::{
 
 /// Converts a parser error into a [`ConfigError`] at the position where parsing stopped.
 pub(super) fn explain(error: &serde_saphyr::Error, file: &Arc<File>) -> ConfigError {
-    let origin = error
-        .location()
-        .map_or(Origin::Unknown, |location| Origin::at(location, file));
+    let origin = origin_of(error, file);
     let cause = without_position(&error.without_snippet().to_string());
     let remedy = match &origin {
         Origin::File { line, .. } => remedy(&cause, file, *line),
@@ -24,6 +22,19 @@ pub(super) fn explain(error: &serde_saphyr::Error, file: &Arc<File>) -> ConfigEr
         Some(remedy) => error.help(remedy),
         None => error,
     }
+}
+
+/// Error for a file at whose `limit` the parser has stopped. The line is not shown, because it has no mistake.
+pub(super) fn too_large(error: &serde_saphyr::Error, file: &Arc<File>, limit: &str) -> ConfigError {
+    let message = format!("the file has more than {limit}, with the copies that its aliases make");
+    ConfigError::new(ConfigErrorKind::Unreadable, origin_of(error, file), message)
+        .help("check that this is the configuration of a node, and keep long tables in files of their own")
+        .private()
+}
+
+fn origin_of(error: &serde_saphyr::Error, file: &Arc<File>) -> Origin {
+    let location = error.location();
+    location.map_or(Origin::Unknown, |location| Origin::at(location, file))
 }
 
 /// Strips the position from the end of a parser message, since the excerpt already shows it.
