@@ -16,6 +16,7 @@ use tokio::sync::{Mutex, SetOnce};
 
 use super::{
     holdings::{self, Extent, Found, Holdings},
+    inventory,
     label::Store,
     sealed,
 };
@@ -34,6 +35,8 @@ pub struct Restart {
     pub(super) positions: Option<Vec<(PartitionKey, Position)>>,
     /// Storage, if the data plane names one.
     store: Option<Store>,
+    /// Whether the data directory has none of the files that a data plane leaves in it.
+    is_without_traces: bool,
     /// Content of the file at `path`. Locked while it is written.
     holdings: Mutex<Holdings>,
     path: PathBuf,
@@ -64,6 +67,7 @@ impl Restart {
             intact_since,
             positions,
             store,
+            is_without_traces: is_without_traces(dir),
             holdings: Mutex::new(sealed::read(&path).unwrap_or_default()),
             path,
             tasks: tasks.clone(),
@@ -198,7 +202,9 @@ impl Restart {
             store: self.store.as_ref().and_then(Store::id),
             positions: self.positions.as_deref(),
             incomplete: &incomplete,
-            has_changed: registered.is_some_and(|registered| registered < self.intact_since),
+            has_changed: registered.is_some_and(|registered| {
+                registered < self.intact_since && !self.is_first_plane(map, registered)
+            }),
         };
         let is_tracked = self.store.is_some() || (self.positions.is_some() && holdings.has_extents());
         let is_tracked = is_tracked && !rivven_types::internal::is_planted("missing-as-empty");
@@ -217,6 +223,18 @@ impl Restart {
                 self.intact_since
             },
         )
+    }
+
+    /// Whether the node has run without a data plane until this start, as before records are turned on.
+    ///
+    /// Such a node has acknowledged no data, so its empty storage lacks nothing. A data plane writes the holdings before
+    /// its node registers. If they are gone, the inventory or the cluster still shows that the process `registered` had one.
+    fn is_first_plane(&self, map: &PartitionMap, registered: BootEpoch) -> bool {
+        let last = Start {
+            boot_epoch: registered,
+            ..self.me
+        };
+        self.is_without_traces && !map.keeps_minimum(last)
     }
 
     /// Commands that record a crash before `start`.
@@ -260,6 +278,12 @@ impl Restart {
     }
 }
 
+/// Whether the data directory `dir` has neither holdings nor an inventory. A damaged or unreadable file counts as one.
+fn is_without_traces(dir: &Path) -> bool {
+    let is_absent = |name| matches!(rivven_disk::exists(&dir.join(name)), Ok(false));
+    [holdings::FILE, inventory::FILE].into_iter().all(is_absent)
+}
+
 /// Partitions of which `node` holds a replica.
 pub(super) fn held(map: &PartitionMap, node: NodeId) -> impl Iterator<Item = PartitionKey> {
     map.topics().flat_map(move |topic| {
@@ -277,4 +301,19 @@ fn in_sync_under(map: &PartitionMap, key: PartitionKey, me: Start) -> Option<Opt
         .find(|start| start.instance == me.instance);
     let is_held = partition.replicas().any(|node| node == me.node);
     is_held.then_some(own.map(|start| start.boot_epoch))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn either_file_of_a_data_plane_is_a_trace_even_if_it_is_damaged() {
+        for name in [holdings::FILE, inventory::FILE] {
+            let dir = tempfile::tempdir().unwrap();
+            assert!(is_without_traces(dir.path()));
+            std::fs::write(dir.path().join(name), "").unwrap();
+            assert!(!is_without_traces(dir.path()), "{name}");
+        }
+    }
 }
