@@ -52,10 +52,6 @@ const MAX_PAYLOAD_ENTRIES: u64 = 2_048;
 /// backs off between connection attempts.
 const BACKOFF: &str = "50ms 100ms ..200ms";
 
-/// Entries that a follower may lack before it is sent a snapshot instead. Not used if snapshots are taken by number
-/// of entries.
-const MAX_SENT_ENTRIES: u64 = 200_000;
-
 /// Settings of the consensus core.
 pub(crate) struct CoreConfig {
     pub(crate) cluster_name: String,
@@ -66,12 +62,10 @@ pub(crate) struct CoreConfig {
 
 impl CoreConfig {
     pub(crate) fn build(self) -> Result<Arc<Config>, StartError> {
-        let (snapshot_policy, replication_lag_threshold) = match self.snapshots {
-            SnapshotRule::Entries(entries) => {
-                (SnapshotPolicy::LogsSinceLast(entries), entries.saturating_mul(2))
-            }
+        let snapshot_policy = match self.snapshots {
+            SnapshotRule::Entries(entries) => SnapshotPolicy::LogsSinceLast(entries),
             // `maintain_snapshots` decides.
-            SnapshotRule::Growth { .. } => (SnapshotPolicy::Never, MAX_SENT_ENTRIES),
+            SnapshotRule::Growth { .. } => SnapshotPolicy::Never,
         };
         let config = Config {
             cluster_name: self.cluster_name,
@@ -80,7 +74,6 @@ impl CoreConfig {
             election_timeout_max: self.timing.election_max_ms,
             max_payload_entries: MAX_PAYLOAD_ENTRIES,
             snapshot_policy,
-            replication_lag_threshold,
             // `maintain_snapshots` purges the log.
             max_in_snapshot_log_to_keep: u64::MAX,
             // After a restart, a restored leader would answer reads from a state older than its acknowledged
