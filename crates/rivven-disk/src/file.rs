@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::{
-    names::{remove, rename, temporary_path},
+    names::{or_plain_sync, remove, rename, temporary_path},
     simulated::{self, Access, OpenFile},
 };
 
@@ -209,7 +209,7 @@ impl File {
     /// As [`Self::sync`].
     pub fn sync_data(&self) -> io::Result<()> {
         match &self.0 {
-            Kind::Real(file) => file.sync_data(),
+            Kind::Real(file) => or_plain_sync(file.sync_data(), file),
             Kind::Simulated(file) => file.sync(),
         }
     }
@@ -221,7 +221,7 @@ impl File {
     /// the content must be written again.
     pub fn sync(&self) -> io::Result<()> {
         match &self.0 {
-            Kind::Real(file) => file.sync_all(),
+            Kind::Real(file) => or_plain_sync(file.sync_all(), file),
             Kind::Simulated(file) => file.sync(),
         }
     }

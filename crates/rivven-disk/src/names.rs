@@ -137,7 +137,29 @@ pub fn sync_dir(path: &Path) -> io::Result<()> {
     if cfg!(windows) {
         return Ok(());
     }
-    unless_unsupported(fs::File::open(path)?.sync_all())
+    let dir = fs::File::open(path)?;
+    unless_unsupported(or_plain_sync(dir.sync_all(), &dir))
+}
+
+/// Repeats a sync of `file` with fsync(2) if the file system has refused its kind.
+///
+/// On macOS, the standard library syncs with `F_FULLFSYNC`, which SMB shares do not support. No write has failed then.
+#[cfg(unix)]
+pub(crate) fn or_plain_sync(synced: io::Result<()>, file: &fs::File) -> io::Result<()> {
+    use rustix::io::{Errno, retry_on_intr};
+
+    let is_refused = |error: &io::Error| Errno::from_io_error(error) == Some(Errno::NOTSUP);
+    match synced {
+        Err(error) if cfg!(target_vendor = "apple") && is_refused(&error) => {
+            Ok(retry_on_intr(|| rustix::fs::fsync(file))?)
+        }
+        other => other,
+    }
+}
+
+#[cfg(not(unix))]
+pub(crate) const fn or_plain_sync(synced: io::Result<()>, _: &fs::File) -> io::Result<()> {
+    synced
 }
 
 /// fsync(2) returns `EINVAL` for a file that does not support it. No write has failed then.
