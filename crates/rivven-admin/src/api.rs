@@ -5,6 +5,8 @@
 mod authorities;
 mod backup;
 mod certificates;
+#[cfg(feature = "streams")]
+mod consumers;
 mod drain;
 mod features;
 mod health;
@@ -26,12 +28,12 @@ use std::{collections::BTreeMap, fmt};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
-#[cfg(feature = "streams")]
-pub use self::streams::*;
 pub use self::{
     authorities::*, backup::*, certificates::*, drain::*, features::*, health::*, keys::*, membership::*,
     quotas::*, snapshot::*, tokens::*,
 };
+#[cfg(feature = "streams")]
+pub use self::{consumers::*, streams::*};
 pub use self::{locks::*, placement::*, states::*, transactions::*};
 
 /// Header with the log index that the answering node had applied when it answered.

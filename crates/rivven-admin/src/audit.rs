@@ -89,8 +89,10 @@ impl Audited {
 impl Drop for Audited {
     fn drop(&mut self) {
         let entry = self.entry.take();
-        // Clients renew leases all the time.
-        let is_routine = |entry: &AuditEntry| self.only_reads || entry.action == "lease.renew";
+        // Clients renew leases and send heartbeats all the time.
+        let is_routine = |entry: &AuditEntry| {
+            self.only_reads || matches!(entry.action, "lease.renew" | "key.consumer-heartbeat")
+        };
         let Some(entry) = entry.filter(|entry| !is_routine(entry) || is_offence(&entry.outcome)) else {
             return;
         };

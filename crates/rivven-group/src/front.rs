@@ -123,8 +123,11 @@ impl Group {
     }
 
     pub(crate) async fn step(&self, member: &MemberId, step: Step) -> Result<Answer, GroupError> {
-        self.link
-            .send(&Request::new(&self.name, member, step), HEDGE_DELAY, TIMEOUT)
-            .await
+        let mut request = Request::new(&self.name, member, step);
+        if let Some(caller) = self.link.rights.sender() {
+            request.client = Some(caller.name.clone());
+            request.host = caller.address.map(|address| address.to_string());
+        }
+        self.link.send(&request, HEDGE_DELAY, TIMEOUT).await
     }
 }

@@ -44,7 +44,7 @@ impl From<&Cluster> for Groups {
 }
 
 impl Groups {
-    /// Makes the handle of a node act for a caller: the keys that it writes count against that caller's quota.
+    /// Makes the handle of a node act for a caller: its keys and members count against that caller's quota.
     #[must_use]
     #[doc(hidden)]
     pub fn on_behalf_of(&self, rights: Rights) -> Self {

@@ -38,6 +38,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Link {
     requester: Requester,
     pub(crate) kv: Kv,
+    /// Caller for which a node acts.
+    pub(crate) rights: Rights,
     route: Mutex<Route>,
 }
 
@@ -53,13 +55,15 @@ impl Link {
         Self {
             kv: requester.kv(),
             requester,
+            rights: Rights::MEMBER,
             route: Mutex::default(),
         }
     }
 
     pub(crate) fn on_behalf_of(&self, rights: Rights) -> Self {
         Self {
-            kv: self.kv.on_behalf_of(rights),
+            kv: self.kv.on_behalf_of(rights.clone()),
+            rights,
             ..Self::new(self.requester.clone())
         }
     }

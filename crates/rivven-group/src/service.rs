@@ -74,7 +74,7 @@ impl Service {
         if let Some(caller) = rights.sender() {
             request.client = Some(caller.name.clone());
             request.host = caller.address.map(|address| address.to_string());
-        } else if !request.is_relayed {
+        } else if !request.is_relayed && request.host.is_none() {
             request.host = Some(format!("node {peer}"));
         }
         let active = lock(&self.active).clone();

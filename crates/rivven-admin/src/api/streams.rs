@@ -150,6 +150,16 @@ fn decode(field: &str, text: Option<String>, base64: Option<String>) -> Result<O
 pub struct AppendBody {
     /// Records to append. Records for the same partition are stored together and in order.
     pub records: Vec<RecordBody>,
+    /// Field `producer` of the last answer. With it, a repeat of this request stores no record twice.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub producer: Option<String>,
+}
+
+/// Answer of `POST /v1/producers/{topic}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerBody {
+    /// Field `producer` of the first append.
+    pub producer: String,
 }
 
 /// Answer of `POST /v1/records/{topic}`.
@@ -157,6 +167,9 @@ pub struct AppendBody {
 pub struct AppendedBody {
     /// Partition and offset of each record, in the order of the request.
     pub records: Vec<PlaceBody>,
+    /// Field `producer` of the next append, if this one had one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub producer: Option<String>,
 }
 
 /// Partition and offset of a record.

@@ -27,6 +27,11 @@ pub(crate) const GROUP_READ: Cost = Cost::READ.building(4 << 20);
 #[cfg(feature = "streams")]
 pub(crate) const GROUPS_DELETE: Cost = Cost::WRITE.building(1 << 20);
 
+/// Cost of a join, a heartbeat, a commit or a leave. They count as core calls, as they do for consumers in Rust, because a
+/// member loses its partitions if they are throttled. An offset takes 40 bytes in JSON, and 400 until it is stored.
+#[cfg(feature = "streams")]
+pub(crate) const CONSUMER_STEP: Cost = Cost::CORE_WRITE.expanding(12);
+
 /// Cost of changing a group, or of deleting records.
 #[cfg(feature = "streams")]
 pub(crate) const SERVICE_WRITE: Cost = Cost::WRITE;

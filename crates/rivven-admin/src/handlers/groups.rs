@@ -1,6 +1,7 @@
 //! Consumer groups of `rivven-group`, with their lag in the partitions of `rivven-log`.
 
 pub(crate) mod bulk;
+pub(crate) mod consumers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -26,6 +26,8 @@ pub(super) struct Append {
     /// All records, or the error message for the first invalid record.
     #[serde(deserialize_with = "checked_records")]
     pub(super) records: Result<Vec<Addressed>, String>,
+    #[serde(default)]
+    pub(super) producer: Option<String>,
 }
 
 /// Record to append.

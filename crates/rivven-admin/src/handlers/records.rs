@@ -1,26 +1,28 @@
 //! Endpoints that append, read and delete the records of `rivven-log`. This node forwards each request to the leaders
 //! of the partitions.
 
-use std::{collections::BTreeMap, time::Duration};
+pub(crate) mod append;
+mod producer;
 
-use futures_util::future::join_all;
-use rivven_cluster::{LeaderEpoch, Outcome, Position, transport::admission::idle};
-use rivven_log::{LogClient, LogError, NewRecord, PartitionLog, Producer};
+use std::time::Duration;
+
+use rivven_cluster::{LeaderEpoch, Position, transport::admission::idle};
+use rivven_log::LogClient;
 use rivven_types::codes;
 
 use super::{
     Api, Call,
     long_poll::Wait,
     operation::operation,
-    record_json::{Addressed, Append, PAGE_BYTES, Page, size},
+    record_json::{PAGE_BYTES, Page, size},
 };
 use crate::{
-    api::{AppendBody, AppendedBody, DeletedRecordsBody, PlaceBody, RecordsBody},
+    api::{DeletedRecordsBody, RecordsBody},
     error::{Answer, ApiError, ok},
     query::{
         bad_parameter,
         date::{checked_ms, date_ms},
-        field::{Json, parameters},
+        field::parameters,
     },
 };
 
@@ -66,91 +68,6 @@ impl Moment {
         };
         Ok(Some(time_ms))
     }
-}
-
-operation! {
-    /// Append records to a topic, each to the partition of its key.
-    AppendRecords {
-        /// Name of the topic.
-        topic: String,
-        /// Records to append.
-        body: Json<AppendBody>,
-    }
-    POST "/v1/records/{*topic}" -> AppendedBody;
-    tag: Records, needs: ChangeKeys, cost: RECORD_APPEND, audit: "key.append-records";
-    answer: append, rules: |request, rules| rules.keys = keys_of(&request.topic)
-}
-
-async fn append(request: AppendRecords, call: Call) -> Result<AppendedBody, ApiError> {
-    let body = request.body;
-    let bytes = body.bytes().len();
-    let decode = move || body.parse_as::<Append>(r#"{"records":[{"key":"k","value":"v"}]}"#);
-    let records = call.workers.run(bytes, decode).await?.records;
-    let records =
-        records.map_err(|cause| ApiError::new(codes::BAD_RECORD, cause, "correct it; none is stored"))?;
-    if records.is_empty() {
-        let remedy = "send at least one record";
-        return Err(ApiError::new(codes::INVALID_APPEND, "`records` is empty", remedy));
-    }
-    let producer = producer(&call, &request.topic).await?;
-    let mut places = vec![PlaceBody::default(); records.len()];
-    let mut by_partition = BTreeMap::<u32, (PartitionLog, Vec<usize>, Vec<NewRecord>)>::new();
-    for (index, Addressed { partition, record }) in records.into_iter().enumerate() {
-        let log = match partition {
-            Some(partition) => producer.partition(partition).await?,
-            None => producer.partition_for(&record).await?,
-        };
-        let (_, indexes, records) =
-            by_partition
-                .entry(log.partition())
-                .or_insert((log, Vec::new(), Vec::new()));
-        indexes.push(index);
-        records.push(record);
-    }
-    let appends = by_partition
-        .into_values()
-        .map(|(log, indexes, records)| append_to(log, indexes, records));
-    let results = join_all(appends).await;
-    if let Some(error) = results.iter().find_map(|result| result.as_ref().err()) {
-        let is_void =
-            |result: &Result<_, LogError>| result.as_ref().is_err_and(|of| of.outcome() == Outcome::NotDone);
-        let cause = format!("only some of the partitions may have got theirs, since {error}");
-        return Err(if results.iter().all(is_void) {
-            error.clone()
-        } else {
-            LogError::Unknown { cause }
-        }
-        .into());
-    }
-    for (index, place) in results.into_iter().flatten().flatten() {
-        places.get_mut(index).into_iter().for_each(|slot| *slot = place);
-    }
-    Ok(AppendedBody { records: places })
-}
-
-async fn append_to(
-    log: PartitionLog,
-    indexes: Vec<usize>,
-    records: Vec<NewRecord>,
-) -> Result<Vec<(usize, PlaceBody)>, LogError> {
-    let first = log.append_all(records).await?;
-    let partition = log.partition();
-    Ok(indexes
-        .into_iter()
-        .zip((first..).map(|offset| PlaceBody { partition, offset }))
-        .collect())
-}
-
-async fn producer(api: &Api, topic: &str) -> Result<Producer, LogError> {
-    let partitions = api.cluster.partitions();
-    let id = partitions.assignments().topic(topic).map(|topic| topic.id);
-    if let Some(known) = id.and_then(|id| api.producers.get(id)) {
-        return Ok(known);
-    }
-    let producer = client(api).producer(topic).await?;
-    let id = producer.partition(0).await?.topic_id();
-    let exists = move |id| partitions.assignments().topic_of(id).is_some();
-    Ok(api.producers.insert(id, producer, &api.cluster.tasks(), exists))
 }
 
 operation! {

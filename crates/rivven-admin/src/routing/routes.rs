@@ -39,13 +39,17 @@ routes! {
     #[cfg(feature = "states")]
     handlers::state_json::{QueryState, ProposeCommand};
     #[cfg(feature = "streams")]
-    handlers::records::{AppendRecords, ReadRecords, DeleteRecords};
+    handlers::records::append::{CreateProducer, AppendRecords};
+    #[cfg(feature = "streams")]
+    handlers::records::{ReadRecords, DeleteRecords};
     #[cfg(feature = "streams")]
     handlers::topic_offsets::{TopicOffsets};
     #[cfg(feature = "streams")]
     handlers::groups::{Groups, Group, ResetGroup, DeleteGroup, EvictMember};
     #[cfg(feature = "streams")]
     handlers::groups::bulk::{DeleteGroups};
+    #[cfg(feature = "streams")]
+    handlers::groups::consumers::{JoinGroup, SendHeartbeat, ReadOffsets, CommitOffsets, LeaveGroup};
     handlers::keys::{Keys, GetKey, PutKey, DeleteKey, OpenSession, RenewSession, CloseSession};
     handlers::txn::{DeleteKeys, Txn};
     handlers::long_poll::{PollChanges};

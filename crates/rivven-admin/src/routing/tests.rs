@@ -129,7 +129,7 @@ fn every_operation_is_served_by_its_own_route_with_its_permission() {
             ("GET", "/v1/records/7") => "partition=0",
             ("DELETE", "/v1/records/7") => "partition=0&before=1",
             ("POST", "/v1/groups/7") => "to=earliest",
-            ("DELETE", "/v1/group-members/7") => "member=a",
+            ("DELETE", "/v1/group-members/7" | "/v1/consumers/7") => "member=a",
             ("GET", "/v1/changes") => "from_revision=1",
             ("DELETE", "/v1/kv") => "prefix=a",
             ("POST" | "DELETE", "/v1/locks/7" | "/v1/elections/7") => "lease=1",
