@@ -6,6 +6,7 @@ pub mod founding;
 mod topics;
 
 use std::{
+    collections::BTreeMap,
     fmt, io,
     panic::{RefUnwindSafe, UnwindSafe},
     path::{Path, PathBuf},
@@ -16,7 +17,7 @@ use std::{
 use futures_util::FutureExt as _;
 use rivven_cluster_metadata::machine::ClusterState;
 use rivven_partition::TopicId;
-use rivven_raft_client::ConnectError;
+use rivven_raft_client::{ConnectError, wire::Members};
 use rivven_transport::{
     BindError, CallCtx, CallError, Carrier, EntropyError, LocalIdentity, Method, Provider, ProviderError,
     QuicTransport, TlsClient, Transport,
@@ -386,6 +387,15 @@ impl Client {
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
         call_any::<M>(&self.raft, request, ctx).await
+    }
+
+    /// Members of the cluster with their addresses, as one node knows them.
+    ///
+    /// # Errors
+    /// No node answered within ten seconds.
+    pub async fn members(&self) -> Result<BTreeMap<NodeId, PeerAddr>, CallError> {
+        let ctx = CallCtx::timeout(DEFAULT_TIMEOUT);
+        Ok(self.call_any::<Members>(&(), ctx).await?.nodes)
     }
 
     /// Protocol that carries the calls of this client.

@@ -10,12 +10,14 @@ mod contender;
 mod election;
 mod guards;
 mod held;
+mod leases;
 mod listing;
 mod lock;
 mod lock_error;
 mod node;
 mod once;
 mod queue_keys;
+mod queue_listing;
 mod read_options;
 mod renewal;
 mod ttl;
@@ -40,10 +42,12 @@ use rivven_transport::identity::Rights;
 use self::{
     backend::{Backend, local::Local, remote::Remote},
     call_numbers::CallNumbers,
+    listing::Values,
     read_options::ReadOptions,
 };
 use crate::{ReadError, WriteError};
 
+pub use rivven_kv::internal::{HolderLimit, Predecessor, Turn};
 pub use rivven_raft_client::session::Submitter;
 
 pub use self::guards::Guards;
@@ -53,6 +57,7 @@ pub use self::listing::KvListing;
 pub use self::node::KvNode;
 pub(crate) use self::once::queue::{Change, WriteOptions};
 pub use self::queue_keys::{QueueKeys, QueueKind, check_name};
+pub use self::queue_listing::{LockContender, LockListing, LockState};
 pub use self::watch::Updates;
 pub use self::{
     election::{Election, ElectionGuard, ElectionLeader, ElectionWatch},
@@ -119,6 +124,16 @@ pub struct KvWritten {
     pub revision: u64,
     /// Lease that the key is attached to, if any.
     pub lease: Option<LeaseId>,
+}
+
+/// Result of deleting a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KvRemoved {
+    /// Revision of the change, or the current one if the key did not exist.
+    pub revision: u64,
+    /// Whether the key existed.
+    pub existed: bool,
 }
 
 /// Result of a conditional write. Both variants are definite.
@@ -226,8 +241,16 @@ impl Kv {
 
     /// Deletes `key`. Returns the revision of the change, or the current one if the key did not exist.
     pub async fn delete(&self, key: impl Into<String>) -> Result<u64, WriteError> {
+        Ok(self.remove(key).await?.revision)
+    }
+
+    /// Same as [`Self::delete`], and says whether the key existed.
+    pub async fn remove(&self, key: impl Into<String>) -> Result<KvRemoved, WriteError> {
         match self.propose(KvCommand::delete(key)).await? {
-            KvResponse::Deleted { revision, .. } => Ok(revision),
+            KvResponse::Deleted { revision, previous } => Ok(KvRemoved {
+                revision,
+                existed: previous.is_some(),
+            }),
             other => Err(WriteError::unexpected(&other)),
         }
     }
@@ -382,7 +405,32 @@ impl Kv {
         limit: usize,
         consistency: Consistency,
     ) -> Result<KvListing, ReadError> {
-        let mut listing = self.page(range, revision, limit, consistency).await?;
+        self.pages(range, revision, limit, consistency, Values::Included)
+            .await
+    }
+
+    /// Same as [`Self::range`], but does not fetch the values: that of each entry is empty.
+    pub async fn keys(
+        &self,
+        range: &KeyRange,
+        revision: Option<u64>,
+        limit: usize,
+        consistency: Consistency,
+    ) -> Result<KvListing, ReadError> {
+        self.pages(range, revision, limit, consistency, Values::Omitted)
+            .await
+    }
+
+    async fn pages(
+        &self,
+        range: &KeyRange,
+        revision: Option<u64>,
+        limit: usize,
+        consistency: Consistency,
+        values: Values,
+    ) -> Result<KvListing, ReadError> {
+        let options = self.read_options(consistency);
+        let mut listing = self.backend.page(range, revision, limit, values, options).await?;
         // Further pages are read at the same revision.
         while let Some((last, _)) = listing.entries.last()
             && listing.more
@@ -391,7 +439,8 @@ impl Kv {
             let rest = range.clone().after(last);
             let left = limit - listing.entries.len();
             let page = self
-                .page(&rest, Some(listing.revision), left, consistency)
+                .backend
+                .page(&rest, Some(listing.revision), left, values, options)
                 .await?;
             listing.entries.extend(page.entries);
             listing.more = page.more;
@@ -410,7 +459,24 @@ impl Kv {
         consistency: Consistency,
     ) -> Result<KvListing, ReadError> {
         let options = self.read_options(consistency);
-        self.backend.page(range, revision, limit, options).await
+        self.backend
+            .page(range, revision, limit, Values::Included, options)
+            .await
+    }
+
+    /// Like [`Self::page`], with empty values.
+    #[doc(hidden)]
+    pub async fn page_of_keys(
+        &self,
+        range: &KeyRange,
+        revision: Option<u64>,
+        limit: usize,
+        consistency: Consistency,
+    ) -> Result<KvListing, ReadError> {
+        let options = self.read_options(consistency);
+        self.backend
+            .page(range, revision, limit, Values::Omitted, options)
+            .await
     }
 
     /// Watches the keys of `range`: delivers changes as this node applies them. A client watches through one of the
@@ -449,7 +515,7 @@ impl Kv {
             id: self.id,
         };
         let ttl_of_keys = ttl::of_keys(&command);
-        let keeps_expiry = command.keeps_expiry();
+        let part_of_level_10 = command.part_of_level_10();
         // A renewal is harmless to repeat. Beside the opening of a session, it would wait behind other writes.
         let is_renewal = matches!(command, KvCommand::RenewLease { .. });
         let proposing: BoxFuture<'_, _> = match self.applies_once && self.id.is_none() && !is_renewal {
@@ -457,7 +523,7 @@ impl Kv {
             false => self.backend.propose(Op::Kv(command), options),
         };
         let proposed = proposing.await;
-        match proposed.map_err(|error| ttl::explain(keeps_expiry, error))? {
+        match proposed.map_err(|error| ttl::explain(part_of_level_10, error))? {
             OpResponse::Kv(KvResponse::Refused(refusal)) => Err(WriteError::Refused(refusal)),
             OpResponse::Kv(response) => {
                 if let Some(ttl) = ttl_of_keys.or_else(|| ttl::of_lease(&response)) {

@@ -26,8 +26,8 @@ pub use error::{
     program::{BoxError, Error, Result},
 };
 pub use kv::{
-    Election, ElectionGuard, ElectionLeader, ElectionWatch, Kv, KvCommitted, KvListing, KvWatch, KvWritten,
-    Lock, LockError, LockGuard, LockLost, Swap,
+    Election, ElectionGuard, ElectionLeader, ElectionWatch, Kv, KvCommitted, KvListing, KvRemoved, KvWatch,
+    KvWritten, Lock, LockContender, LockError, LockGuard, LockListing, LockLost, LockState, Swap,
 };
 pub use leader::{Lapsed, LeaderError, PartitionLeader};
 pub use owner::OwnerMethod;
@@ -37,8 +37,9 @@ pub use typed::{Key, KeyWatch, Mirror, MirrorView, Storable};
 
 // Types of the signatures above.
 pub use rivven_kv::{
-    CompareTarget, Comparison, KeyRange, KvCompare, KvEntry, KvEvent, KvLease, KvOp, KvOpResult, KvReadError,
-    KvTxn, LeaseId, Lifetime, MAX_KEY_BYTES, MAX_VALUE_BYTES, Refusal,
+    CompareTarget, Comparison, KeyRange, KvCompare, KvEntry, KvEvent, KvLease, KvLeaseKeys, KvLeases, KvOp,
+    KvOpResult, KvReadError, KvTxn, LeaseId, Lifetime, MAX_COUNTED_KEYS, MAX_KEY_BYTES, MAX_VALUE_BYTES,
+    Refusal,
 };
 pub use rivven_partition::{LeaderEpoch, TopicId};
 pub use rivven_raft_client::{Consistency, KvUpdate, KvWatchError, Read, SessionId, WatchFrom};

@@ -101,7 +101,9 @@ pub const SETTING_KEYS: &[topics::SettingKey] = topics::SettingKey::ALL;
 
 /// Ranges, transactions, leases, sessions and watches of [`Kv`].
 pub mod keys {
-    pub use rivven_cluster_client::{KvCommitted, KvListing, KvWritten, Storable, Swap};
+    pub use rivven_cluster_client::{
+        KvCommitted, KvLeaseKeys, KvLeases, KvListing, KvRemoved, KvWritten, MAX_COUNTED_KEYS, Storable, Swap,
+    };
     pub use rivven_raft::{
         Read,
         keys::{
@@ -143,7 +145,9 @@ pub mod shards {
 pub mod locks {
     #[doc(hidden)]
     pub use rivven_cluster_client::kv::check_name;
-    pub use rivven_cluster_client::{ElectionLeader, ElectionWatch, LockError, LockLost};
+    pub use rivven_cluster_client::{
+        ElectionLeader, ElectionWatch, LockContender, LockError, LockListing, LockLost, LockState,
+    };
 }
 
 /// The partition map, its settings, watches and rebalances, as [`PartitionManager`] and [`Client`] return them.

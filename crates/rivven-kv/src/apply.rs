@@ -7,8 +7,7 @@ use bytes::Bytes;
 
 use self::write::{MAX_DELETED_KEYS, Writer};
 use crate::{
-    KeyRange, KvCommand, KvCompare, KvOp, KvReadError, KvResponse, KvStore, KvTxn, LeaseId, Lifetime,
-    Refusal,
+    KeyRange, KvCommand, KvOp, KvReadError, KvResponse, KvStore, KvTxn, LeaseId, Lifetime, Refusal,
     lease::{self, Lease, MAX_LEASES},
 };
 
@@ -112,8 +111,7 @@ impl KvStore {
     }
 
     fn txn(&mut self, txn: KvTxn) -> KvResponse {
-        let holds = |compare: &KvCompare| compare.holds(self.get(&compare.key));
-        let succeeded = txn.compare.iter().all(holds);
+        let succeeded = txn.compare.iter().all(|compare| compare.holds(self));
         let ops = if succeeded { txn.then } else { txn.otherwise };
         if let Err(refusal) = write::check_lifetimes(self, ops.iter().filter_map(KvOp::as_put)) {
             return KvResponse::Refused(refusal);

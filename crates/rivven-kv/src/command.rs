@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{KeyRange, Refusal};
+use crate::{KeyRange, KvStore, Refusal};
 
 /// Id of a lease. Keys attached to a lease are removed when it expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -144,7 +144,7 @@ pub struct KvTxn {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct KvCompare {
-    /// The key to compare.
+    /// The key to compare, or the prefix for [`CompareTarget::KeyCount`].
     pub key: String,
     /// Property to compare, and the expected value.
     pub target: CompareTarget,
@@ -165,6 +165,11 @@ pub enum CompareTarget {
     ModRevision(Comparison, u64),
     /// [`KvEntry::create_revision`].
     CreateRevision(Comparison, u64),
+    /// Number of keys that begin with [`KvCompare::key`]. The numbers of one transaction add up to at most
+    /// [`MAX_COUNTED_KEYS`](crate::MAX_COUNTED_KEYS). A cluster needs feature level 10 for it.
+    KeyCount(Comparison, u32),
+    /// Id of [`KvEntry::lease`]; 0 without a lease. A cluster needs feature level 10 for it.
+    Lease(Comparison, u64),
 }
 
 /// Comparison of a key's property with a given value.
@@ -372,10 +377,23 @@ impl KvCommand {
         single.into_iter().chain(of_ops)
     }
 
-    /// Whether the command names [`Lifetime::Keep`], which release 0.1.5 cannot decode.
+    /// Part of the command that release 0.1.5 cannot decode, in words for people. A cluster needs feature level 10 for it.
     #[must_use]
-    pub fn keeps_expiry(&self) -> bool {
-        self.lifetimes().any(|lifetime| lifetime == Lifetime::Keep)
+    #[doc(hidden)]
+    pub fn part_of_level_10(&self) -> Option<&'static str> {
+        if self.lifetimes().any(|lifetime| lifetime == Lifetime::Keep) {
+            return Some("keeping the expiry of a key");
+        }
+        let Self::Txn(txn) = self else { return None };
+        txn.compare.iter().find_map(|compare| match compare.target {
+            CompareTarget::KeyCount(..) => Some("a condition on a prefix"),
+            CompareTarget::Lease(..) => Some("a condition on a lease"),
+            CompareTarget::Exists(_)
+            | CompareTarget::Value(..)
+            | CompareTarget::Version(..)
+            | CompareTarget::ModRevision(..)
+            | CompareTarget::CreateRevision(..) => None,
+        })
     }
 }
 
@@ -435,8 +453,46 @@ impl KvCompare {
         Self::new(key, CompareTarget::ModRevision(Comparison::Equal, revision))
     }
 
-    /// Whether the condition holds for the key's current entry.
-    pub(super) fn holds(&self, entry: Option<&KvEntry>) -> bool {
+    /// Requires that the key is attached to this lease.
+    pub fn lease(key: impl Into<String>, lease: LeaseId) -> Self {
+        Self::new(key, CompareTarget::Lease(Comparison::Equal, lease.0))
+    }
+
+    /// Requires that no key begins with `prefix`.
+    pub fn prefix_empty(prefix: impl Into<String>) -> Self {
+        Self::new(prefix, CompareTarget::KeyCount(Comparison::Equal, 0))
+    }
+
+    /// Requires that a key begins with `prefix`.
+    pub fn prefix_not_empty(prefix: impl Into<String>) -> Self {
+        Self::new(prefix, CompareTarget::KeyCount(Comparison::Greater, 0))
+    }
+
+    /// Keys that the condition reads.
+    #[must_use]
+    pub fn keys(&self) -> KeyRange {
+        match self.counted_keys() {
+            Some(_) => KeyRange::prefix(&self.key),
+            None => KeyRange::key(&self.key),
+        }
+    }
+
+    /// Number with which a condition on a prefix compares.
+    pub(super) const fn counted_keys(&self) -> Option<usize> {
+        match self.target {
+            CompareTarget::KeyCount(_, count) => Some(count as usize),
+            CompareTarget::Exists(_)
+            | CompareTarget::Value(..)
+            | CompareTarget::Version(..)
+            | CompareTarget::ModRevision(..)
+            | CompareTarget::CreateRevision(..)
+            | CompareTarget::Lease(..) => None,
+        }
+    }
+
+    /// Whether the condition holds for the current keys of `store`.
+    pub(super) fn holds(&self, store: &KvStore) -> bool {
+        let entry = store.get(&self.key);
         let number = |of: fn(&KvEntry) -> u64| entry.map_or(0, of);
         match &self.target {
             CompareTarget::Exists(exists) => entry.is_some() == *exists,
@@ -444,6 +500,13 @@ impl KvCompare {
             CompareTarget::Version(how, to) => how.holds(&number(|entry| entry.version), to),
             CompareTarget::ModRevision(how, to) => how.holds(&number(|entry| entry.mod_revision), to),
             CompareTarget::CreateRevision(how, to) => how.holds(&number(|entry| entry.create_revision), to),
+            CompareTarget::KeyCount(how, to) => {
+                // One key more decides every comparison.
+                let to = *to as usize;
+                let count = store.prefix(&self.key).take(to.saturating_add(1)).count();
+                how.holds(&count, &to)
+            }
+            CompareTarget::Lease(how, to) => how.holds(&number(|entry| entry.lease.map_or(0, |id| id.0)), to),
         }
     }
 }

@@ -42,6 +42,8 @@ pub(super) struct Leases {
     granted: u64,
     /// Number of key leases.
     of_keys: usize,
+    /// Log time of the last tick. No snapshot has it, so no command may depend on it.
+    last_tick_ms: Option<u64>,
 }
 
 /// Properties of a lease except its deadline.
@@ -94,10 +96,33 @@ impl Leases {
         leases.filter_map(|(id, lease)| Some((LeaseId(*id), *lease, self.deadline(*id)?)))
     }
 
+    /// Iterates over the leases with a higher id than `after`, sorted by id.
+    pub(super) fn after(&self, after: LeaseId) -> impl Iterator<Item = (LeaseId, Lease)> {
+        let leases = self.leases.iter_from(move |id| *id <= after.0);
+        leases.map(|(id, lease)| (LeaseId(*id), *lease))
+    }
+
+    /// Milliseconds until `deadline`; `None` if no tick has told the time yet.
+    pub(super) fn remaining_ms(&self, deadline: Deadline) -> Option<u64> {
+        match deadline.at_ms {
+            Some(at_ms) => Some(at_ms.saturating_sub(self.last_tick_ms?)),
+            None => Some(deadline.ttl_ms),
+        }
+    }
+
     /// Iterates over the keys of a lease in order.
     pub(super) fn keys(&self, id: LeaseId) -> impl Iterator<Item = &Arc<str>> {
+        self.keys_after(id, None)
+    }
+
+    /// Like [`Self::keys`], for the keys that follow `after`.
+    pub(super) fn keys_after<'a>(
+        &'a self,
+        id: LeaseId,
+        after: Option<&'a str>,
+    ) -> impl Iterator<Item = &'a Arc<str>> {
         self.attached
-            .iter_from(move |(lease, _)| *lease < id.0)
+            .iter_from(move |(lease, key)| (*lease, Some(&**key)) <= (id.0, after))
             .take_while(move |((lease, _), ())| *lease == id.0)
             .map(|((_, key), ())| key)
     }
@@ -170,6 +195,7 @@ impl Leases {
 
     /// Starts the time to live of leases that were granted or renewed since the last tick.
     pub(super) fn begin(&mut self, now_ms: u64) {
+        self.last_tick_ms = Some(now_ms);
         self.urgent.begin(now_ms);
         self.ordinary.begin(now_ms);
     }

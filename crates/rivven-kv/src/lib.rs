@@ -20,7 +20,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub use apply::check::{MAX_KEY_BYTES, MAX_TXN_OPS, MAX_VALUE_BYTES};
+pub use apply::check::{MAX_COUNTED_KEYS, MAX_KEY_BYTES, MAX_TXN_OPS, MAX_VALUE_BYTES};
 pub use apply::write::{MAX_DELETED_KEYS, MAX_TXN_READ_BYTES};
 pub use command::{
     CompareTarget, Comparison, KvCommand, KvCompare, KvEntry, KvOp, KvOpResult, KvResponse, KvTxn, LeaseId,
@@ -31,7 +31,10 @@ pub use lease::{MAX_LEASE_KEYS, MAX_LEASE_TTL_MS, MAX_LEASES, MIN_LEASE_TTL_MS};
 pub use owner::KvUse;
 #[doc(hidden)]
 pub use query::key_use::KeyUse;
-pub use query::{KvAnswer, KvPage, KvQuery};
+pub use query::{
+    KvAnswer, KvPage, KvQuery,
+    listing::{KvLeaseKeys, KvLeases},
+};
 pub use quota::KvQuotas;
 pub use range::KeyRange;
 pub use read::{ChangePosition, KvChanges, KvEvent, KvLease, KvReadError};
@@ -44,6 +47,7 @@ pub mod internal {
     pub use crate::{
         apply::check::check_txn_entries,
         query::{
+            listing::{ListAnswer, ListQuery, RestrictedReader},
             predecessor::{Predecessor, PredecessorQuery},
             turn::{HolderLimit, Turn},
         },

@@ -1,13 +1,17 @@
 //! Queries of client programs to the `KvStore`.
 
 pub(super) mod key_use;
+pub(super) mod listing;
 pub(super) mod predecessor;
 pub(super) mod turn;
 
 use rivven_types::{codes, internal::encoding};
 use serde::{Deserialize, Serialize};
 
-use self::predecessor::PredecessorQuery;
+use self::{
+    listing::{ListQuery, RestrictedReader},
+    predecessor::PredecessorQuery,
+};
 use crate::{
     ChangePosition, KeyRange, KvEntry, KvEvent, KvLease, KvReadError, KvStore, LeaseId, Refusal,
     history::{History, Limits},
@@ -108,16 +112,56 @@ impl KvStore {
                 format!("the query is not understood: {error}"),
             )
         };
-        let answer = match PredecessorQuery::decode(query) {
-            Some(query) => encoding::to_vec(&query.answer(self)?),
-            None => match encoding::take_from_bytes(query).map_err(malformed)? {
-                (query, []) => encoding::to_vec(&self.evaluate(query)),
-                // A field of a later release would change the answer.
-                _ => return Err(malformed(encoding::Error::TRAILING_BYTES)),
-            },
-        };
-        answer.map_err(|error| Refusal::new(codes::MALFORMED_RESPONSE, error.to_string()))
+        if let Some(query) = PredecessorQuery::decode(query) {
+            return encode(&query.answer(self)?);
+        }
+        if let Some(query) = ListQuery::decode(query) {
+            return encode(&query.answer(self, None)?);
+        }
+        match encoding::take_from_bytes(query).map_err(malformed)? {
+            (query, []) => encode(&self.evaluate(query)),
+            // A field of a later release would change the answer.
+            _ => Err(malformed(encoding::Error::TRAILING_BYTES)),
+        }
     }
+
+    /// Answers an encoded query whose answer depends on the rights of `reader`. `None` if [`Self::answer`] suits it.
+    ///
+    /// # Errors
+    /// `lease-not-owned`.
+    #[doc(hidden)]
+    pub fn answer_restricted(
+        &self,
+        reader: &RestrictedReader<'_>,
+        query: &[u8],
+    ) -> Result<Option<Vec<u8>>, Refusal> {
+        if let Ok(KvQuery::Lease { lease }) = encoding::from_bytes(query) {
+            self.check_lease_owner(reader.name, lease)?;
+        }
+        match ListQuery::decode(query) {
+            Some(query @ (ListQuery::Leases { .. } | ListQuery::LeaseKeys { .. })) => {
+                encode(&query.answer(self, Some(reader))?).map(Some)
+            }
+            Some(ListQuery::Keys { .. }) | None => Ok(None),
+        }
+    }
+
+    /// Revision at which an encoded query lists keys, if it names one.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn listed_revision(query: &[u8]) -> Option<u64> {
+        if let Some(ListQuery::Keys { revision, .. }) = ListQuery::decode(query) {
+            return revision;
+        }
+        let KvQuery::Range { revision, .. } = encoding::from_bytes(query).ok()? else {
+            return None;
+        };
+        revision
+    }
+}
+
+fn encode(answer: &impl Serialize) -> Result<Vec<u8>, Refusal> {
+    encoding::to_vec(answer).map_err(|error| Refusal::new(codes::MALFORMED_RESPONSE, error.to_string()))
 }
 
 fn evaluate(store: &KvStore, query: KvQuery) -> Result<KvAnswer, KvReadError> {
@@ -133,7 +177,12 @@ fn evaluate(store: &KvStore, query: KvQuery) -> Result<KvAnswer, KvReadError> {
             revision,
         } => {
             let revision = revision.unwrap_or(now);
-            KvAnswer::Values(page(store.range_at(&range, revision)?, revision, limit))
+            let entries = store.range_at(&range, revision)?;
+            KvAnswer::Values(page(
+                entries.map(|(key, entry)| (key, entry.clone())),
+                revision,
+                limit,
+            ))
         }
         KvQuery::Lease { lease } => KvAnswer::Lease(store.lease(lease)),
         KvQuery::Changes { range, from } => {
@@ -150,7 +199,7 @@ fn evaluate(store: &KvStore, query: KvQuery) -> Result<KvAnswer, KvReadError> {
     })
 }
 
-fn page<'a>(entries: impl Iterator<Item = (&'a str, &'a KvEntry)>, revision: u64, limit: u64) -> KvPage {
+fn page<'a>(entries: impl Iterator<Item = (&'a str, KvEntry)>, revision: u64, limit: u64) -> KvPage {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let mut page = KvPage {
         revision,
@@ -164,7 +213,7 @@ fn page<'a>(entries: impl Iterator<Item = (&'a str, &'a KvEntry)>, revision: u64
             page.more = true;
             break;
         }
-        page.entries.push((key.to_owned(), entry.clone()));
+        page.entries.push((key.to_owned(), entry));
     }
     page
 }

@@ -92,7 +92,7 @@ impl KeyRange {
     #[must_use]
     pub fn after(&self, key: &str) -> Self {
         Self {
-            start: format!("{key}\0"),
+            start: format!("{key}\0").max(self.start.clone()),
             end: self.end.clone(),
         }
     }
@@ -160,6 +160,13 @@ mod tests {
         check("a\u{d7ff}", Some("a\u{e000}"));
         check("a\u{10ffff}", Some("b"));
         check("\u{10ffff}\u{10ffff}", None);
+    }
+
+    #[test]
+    fn the_part_after_a_key_stays_within_the_range() {
+        let range = KeyRange::prefix("b");
+        assert_eq!(range.after("a"), range);
+        assert_eq!(range.after("b1"), KeyRange::from_to("b1\0", "c"));
     }
 
     proptest! {

@@ -98,6 +98,9 @@ pub struct KvLease {
     pub ends_at_ms: Option<u64>,
     /// Number of attached keys.
     pub keys: usize,
+    /// Milliseconds until the lease ends without a renewal, as of the last tick of log time, which comes every 500 ms.
+    /// `None` from a node of release 0.1.5, and between the loading of a snapshot and the next tick.
+    pub remaining_ms: Option<u64>,
 }
 
 impl KvStore {
@@ -247,6 +250,7 @@ impl KvStore {
             ttl_ms: deadline.ttl_ms,
             ends_at_ms: deadline.at_ms,
             keys: lease.keys,
+            remaining_ms: self.leases.remaining_ms(deadline),
         })
     }
 

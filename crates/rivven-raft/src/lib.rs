@@ -49,9 +49,9 @@ pub mod keys {
     pub use rivven_kv::{
         CompareTarget, Comparison, KeyRange, KvChanges, KvCommand, KvCompare, KvEntry, KvEvent, KvLease,
         KvOp, KvOpResult, KvPage, KvQuery, KvQuotas, KvReadError, KvResponse, KvStore, KvTxn, KvUse, LeaseId,
-        Lifetime, MAX_DELETED_KEYS, MAX_HISTORY_BYTES, MAX_HISTORY_EVENTS, MAX_KEY_BYTES, MAX_LEASE_KEYS,
-        MAX_LEASE_TTL_MS, MAX_LEASES, MAX_TXN_OPS, MAX_TXN_READ_BYTES, MAX_VALUE_BYTES, MIN_LEASE_TTL_MS,
-        Refusal,
+        Lifetime, MAX_COUNTED_KEYS, MAX_DELETED_KEYS, MAX_HISTORY_BYTES, MAX_HISTORY_EVENTS, MAX_KEY_BYTES,
+        MAX_LEASE_KEYS, MAX_LEASE_TTL_MS, MAX_LEASES, MAX_TXN_OPS, MAX_TXN_READ_BYTES, MAX_VALUE_BYTES,
+        MIN_LEASE_TTL_MS, Refusal,
     };
     pub use rivven_raft_client::KvClientWatch;
     pub use rivven_raft_client::{KvUpdate, KvWatchError, WatchFrom};

@@ -7,7 +7,8 @@ use rivven_transport_rpc::identity::{KeyGrants, Role};
 
 use crate::{ApplyCtx, RIVVEN_FEATURE, StateMachine, machine::not_allowed};
 
-/// Level of the feature `rivven` from which on a write can keep an expiry, and the leases of keys are separate.
+/// Level of the feature `rivven` from which on a write can keep an expiry, a condition can test a prefix or a lease,
+/// and the leases of keys are separate.
 const KEY_LEASES_LEVEL: u32 = 10;
 
 impl StateMachine for KvStore {
@@ -24,8 +25,8 @@ impl StateMachine for KvStore {
 
     fn requires(command: &KvCommand) -> Option<(&'static str, u32)> {
         command
-            .keeps_expiry()
-            .then_some((RIVVEN_FEATURE, KEY_LEASES_LEVEL))
+            .part_of_level_10()
+            .map(|_| (RIVVEN_FEATURE, KEY_LEASES_LEVEL))
     }
 
     fn is_renewal(command: &KvCommand) -> bool {
@@ -138,7 +139,7 @@ fn are_granted(grants: &KeyGrants, uses: Option<Vec<KeyUse>>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use rivven_kv::{KvCompare, KvOp, KvQuery, KvTxn, LeaseId};
+    use rivven_kv::{CompareTarget, Comparison, KvCompare, KvOp, KvQuery, KvTxn, LeaseId};
     use rivven_transport_rpc::identity::KeyGrant;
 
     use super::*;
@@ -161,6 +162,8 @@ mod tests {
         assert!(may(&delete(KeyRange::prefix("billing/a"))) && !may(&delete(KeyRange::prefix("bill"))));
         assert!(!may(&delete(KeyRange::starting_at("billing/"))) && !may(&delete(KeyRange::all())));
         assert!(may(&txn("orders/1")) && !may(&txn("other")));
+        let if_empty = |prefix: &str| KvCommand::Txn(KvTxn::new().when(KvCompare::prefix_empty(prefix)));
+        assert!(may(&if_empty("orders/")) && !may(&if_empty("orders")));
         assert!(may(&KvCommand::GrantLease { ttl_ms: 1 }));
         assert!(
             !may(&KvCommand::RevokeLease { lease: LeaseId(1) }),
@@ -175,6 +178,24 @@ mod tests {
         let may = |query: &KvQuery| KvStore::is_query_within(&keys, &postcard::to_vec(query).unwrap());
         assert!(may(&asks(KeyRange::prefix("orders/"))) && may(&asks(KeyRange::key("billing/1"))));
         assert!(!may(&asks(KeyRange::all())) && !KvStore::is_query_within(&keys, &[255]));
+    }
+
+    #[test]
+    fn conditions_on_a_prefix_or_a_lease_need_level_10_and_count_few_keys() {
+        let txn = |compare: KvCompare| KvCommand::Txn(KvTxn::new().when(compare.clone()).when(compare));
+        let level = |compare| KvStore::requires(&txn(compare)).map(|(_, level)| level);
+        assert_eq!(level(KvCompare::prefix_empty("a/")), Some(10));
+        assert_eq!(level(KvCompare::lease("a", LeaseId(1))), Some(10));
+        assert_eq!(level(KvCompare::absent("a")), None);
+
+        let fewer = |count| {
+            txn(KvCompare::new(
+                "a/",
+                CompareTarget::KeyCount(Comparison::Less, count),
+            ))
+        };
+        assert_eq!(fewer(5_000).check(), Ok(()));
+        assert_eq!(fewer(5_001).check().unwrap_err().code, "operations-out-of-range");
     }
 
     #[test]

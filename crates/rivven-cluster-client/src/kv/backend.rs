@@ -9,12 +9,16 @@ use futures_util::future::BoxFuture;
 use rivven_cluster_metadata::{machine::OpResponse, op::Op};
 use rivven_kv::{
     KeyRange, KvEntry, KvLease, LeaseId,
-    internal::{Predecessor, PredecessorQuery},
+    internal::{ListAnswer, ListQuery, Predecessor, PredecessorQuery},
 };
 use rivven_raft_client::{ProposeOptions, Read, WatchFrom, session::Submitter};
 
 use self::{local::Local, remote::Remote};
-use super::{listing::KvListing, read_options::ReadOptions, watch::Updates};
+use super::{
+    listing::{KvListing, Values},
+    read_options::ReadOptions,
+    watch::Updates,
+};
 use crate::{ReadError, WriteError};
 
 /// Boxed, so that the future of a read is as small on a node as in a client.
@@ -78,11 +82,12 @@ impl Backend {
         range: &'a KeyRange,
         revision: Option<u64>,
         limit: usize,
+        values: Values,
         options: ReadOptions,
     ) -> Reading<'a, KvListing> {
         match self {
-            Self::Node(node) => Box::pin(node.page(range, revision, limit, options)),
-            Self::Client(client) => Box::pin(client.page(range, revision, limit, options)),
+            Self::Node(node) => Box::pin(node.page(range, revision, limit, values, options)),
+            Self::Client(client) => Box::pin(client.page(range, revision, limit, values, options)),
         }
     }
 
@@ -90,6 +95,14 @@ impl Backend {
         match self {
             Self::Node(node) => Box::pin(node.lease(lease, options)),
             Self::Client(client) => Box::pin(client.lease(lease, options)),
+        }
+    }
+
+    /// Reads a page of leases, or of the keys of a lease.
+    pub(super) fn list<'a>(&'a self, query: &'a ListQuery, options: ReadOptions) -> Reading<'a, ListAnswer> {
+        match self {
+            Self::Node(node) => Box::pin(node.list(query, options)),
+            Self::Client(client) => Box::pin(client.list(query, options)),
         }
     }
 

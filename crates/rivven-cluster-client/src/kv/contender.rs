@@ -14,14 +14,14 @@ use std::{
 
 use bytes::Bytes;
 use rivven_kv::{
-    KeyRange, KvCompare, KvEntry, KvEvent, KvOp, KvOpResult, KvTxn, LeaseId, Lifetime,
+    KeyRange, KvCompare, KvEntry, KvOp, KvOpResult, KvTxn, LeaseId, Lifetime,
     internal::{HolderLimit, Predecessor, Turn},
 };
-use rivven_raft_client::{Consistency, KvUpdate, WatchFrom};
+use rivven_raft_client::Consistency;
 use rivven_transport::{Outcome, TaskGroup, random_bytes};
 use tokio::{
     sync::oneshot,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 
 use super::{
@@ -29,19 +29,12 @@ use super::{
     guards::Awaited,
     held::{Held, Holder},
     lock_error::{LockError, LockLost},
-    queue_keys::{QueueKeys, QueueKind},
+    queue_keys::{QueueKeys, QueueKind, RETRY_DELAY},
 };
 use crate::{ReadError, WriteError};
 
 /// Default time to live of a contender's lease.
 const DEFAULT_TTL: Duration = Duration::from_secs(10);
-
-/// Delay before a failed read or watch of the queue, or a write with an unknown outcome, is repeated.
-const RETRY_DELAY: Duration = Duration::from_millis(200);
-
-/// Time for each waiter ahead, after which a contender of a counted lock reads the queue without a signal. The signal
-/// is missing if its writer hangs, or if feature level 10 is not finalised.
-const RECHECK_PER_WAITER: Duration = Duration::from_secs(1);
 
 /// Receives the result of the release.
 type ReleaseReply = oneshot::Sender<Result<(), WriteError>>;
@@ -121,7 +114,7 @@ impl Queue {
     async fn enter(&self, value: Bytes, is_waiting: Arc<AtomicBool>) -> Result<Contender, LockError> {
         let keys = self.keys()?;
         let id = u128::from_be_bytes(random_bytes()?);
-        let key = format!("{}{}", keys.key(id), self.limit()?);
+        let key = keys.key_with_limit(id, self.limit()?);
         let place = Place {
             kv: self.kv.clone(),
             name: self.name.clone(),
@@ -134,12 +127,13 @@ impl Queue {
         let (release, released) = oneshot::channel();
         // If the caller leaves while the key is being created, the task still waits for the result and then deletes the
         // key. Tasks end with their runtime only.
-        TaskGroup::current().spawn(place.keep(value, joined, released, self.kv.guards.register()));
+        TaskGroup::current().spawn(place.keep(value.clone(), joined, released, self.kv.guards.register()));
         let joined = joining.await.unwrap_or_else(|_| Err(runtime_ended()))?;
         Ok(Contender {
             kv: self.kv.clone(),
             keys,
             key,
+            value,
             token: joined.token,
             joined_first: joined.first,
             held: joined.held,
@@ -159,6 +153,8 @@ pub(super) struct Contender {
     kv: Kv,
     keys: QueueKeys,
     key: String,
+    /// Value with which the key was created.
+    value: Bytes,
     /// Creation revision of the key.
     pub(super) token: u64,
     /// Whether the queue was empty.
@@ -186,6 +182,15 @@ impl Contender {
     /// Waits until [`Self::check`] fails.
     pub(super) async fn lost(&self) {
         self.held.lost().await;
+    }
+
+    /// Replaces the value of the key.
+    pub(super) async fn publish(&self, value: Bytes) -> Result<(), LockError> {
+        let kv = self.kv.clone().applying_once();
+        match QueueKeys::rewrite(&kv, &self.key, self.token, value, Lifetime::Keep).await? {
+            true => Ok(()),
+            false => Err(LockLost.into()),
+        }
     }
 
     /// Deletes the key, and waits until this is confirmed.
@@ -217,22 +222,10 @@ impl Contender {
                 sleep(RETRY_DELAY).await;
                 continue;
             };
-            let changed = |keys| self.changed(keys, found.revision + 1);
-            let changed = match found.turn {
-                Turn::Hold { must_signal } => return self.begin_to_hold(must_signal),
-                Turn::AfterRelease(key) => changed(KeyRange::key(key)).await,
-                Turn::AfterAny => changed(self.keys.range()).await,
-                Turn::AfterWaiter { key, waiters } => {
-                    let recheck =
-                        RECHECK_PER_WAITER.saturating_mul(u32::try_from(waiters).unwrap_or(u32::MAX));
-                    let signal = timeout(recheck, changed(KeyRange::key(key)));
-                    signal.await.unwrap_or(Some(found.revision))
-                }
-            };
-            match changed {
-                Some(revision) => seen = revision,
-                None => sleep(RETRY_DELAY).await,
+            if let Turn::Hold { must_signal } = found.turn {
+                return self.begin_to_hold(must_signal);
             }
+            seen = self.keys.wait_for_change(&self.kv, &found, self.token).await;
         }
     }
 
@@ -242,16 +235,13 @@ impl Contender {
         if !must_signal {
             return;
         }
-        // Only locks are counted, and their keys have no value.
-        let put = KvOp::Put {
-            key: self.key.clone(),
-            value: Bytes::new(),
-            lifetime: Lifetime::Keep,
-        };
-        let signal = KvTxn::new().when(self.is_in_queue()).then(put);
+        // Only locks are counted, and their values never change.
+        let value = self.value.clone();
+        let key = self.key.clone();
+        let token = self.token;
         let kv = self.kv.clone();
         TaskGroup::current().spawn(async move {
-            let _ = kv.txn(signal).await;
+            let _ = QueueKeys::rewrite(&kv, &key, token, value, Lifetime::Keep).await;
         });
     }
 
@@ -264,23 +254,6 @@ impl Contender {
             return Ok(found);
         }
         predecessor(Consistency::Linearizable).await
-    }
-
-    /// Waits until the key of an earlier contender in `keys` is written or deleted, at revision `from` or later. Returns
-    /// that revision; `None` if the watch fails.
-    async fn changed(&self, keys: KeyRange, from: u64) -> Option<u64> {
-        let mut watch = self.kv.watch(keys, WatchFrom::Revision(from)).ok()?;
-        let is_ahead = |event: &&KvEvent| {
-            let previous = event.previous.as_ref();
-            previous.is_some_and(|entry| entry.create_revision < self.token)
-        };
-        loop {
-            if let KvUpdate::Changes { events } = watch.next().await.ok()?
-                && let Some(event) = events.iter().rfind(is_ahead)
-            {
-                return Some(event.revision);
-            }
-        }
     }
 }
 

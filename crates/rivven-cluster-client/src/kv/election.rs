@@ -9,14 +9,15 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::Stream;
-use rivven_kv::{KvCompare, KvEntry};
+use rivven_kv::{KvCompare, KvEntry, Lifetime};
 use rivven_raft_client::{KvUpdate, KvWatchError, WatchFrom};
 
 use super::{
     Kv, KvWatch,
     contender::{Contender, Queue},
     lock_error::{LockError, LockLost},
-    queue_keys::QueueKind,
+    queue_keys::{QueueKeys, QueueKind},
+    queue_listing::LockContender,
 };
 use crate::WriteError;
 
@@ -60,6 +61,8 @@ pub struct ElectionLeader {
     pub value: Bytes,
     /// Fencing token of the leader.
     pub token: u64,
+    /// Revision at which the value was published.
+    pub revision: u64,
 }
 
 impl Kv {
@@ -98,6 +101,29 @@ impl Election {
         Ok(self.0.keys()?.first(&self.0.kv).await?.map(leader))
     }
 
+    /// The leader, and then the waiting candidates in their order. Linearizable.
+    ///
+    /// # Errors
+    /// [`LockError::InvalidName`] and [`LockError::Read`].
+    pub async fn candidates(&self) -> Result<Vec<LockContender>, LockError> {
+        Ok(self.0.keys()?.contenders(&self.0.kv).await?)
+    }
+
+    /// Like [`ElectionGuard::publish`], for a process that has only the `token` of the leader. Returns `false`, and changes
+    /// nothing, if no candidate with that token leads.
+    ///
+    /// # Errors
+    /// [`LockError`].
+    pub async fn publish(&self, token: u64, value: impl Into<Bytes>) -> Result<bool, LockError> {
+        let value = value.into();
+        let candidates = self.candidates().await?;
+        let Some(leader) = candidates.first().filter(|first| first.token == token) else {
+            return Ok(false);
+        };
+        let kv = self.0.kv.clone().applying_once();
+        Ok(QueueKeys::rewrite(&kv, &leader.key, token, value, Lifetime::Keep).await?)
+    }
+
     /// Watches the leader.
     ///
     /// # Errors
@@ -117,6 +143,7 @@ fn leader(entry: KvEntry) -> ElectionLeader {
     ElectionLeader {
         value: entry.value,
         token: entry.create_revision,
+        revision: entry.mod_revision,
     }
 }
 
@@ -160,6 +187,16 @@ impl ElectionGuard {
         self.0.lost().await;
     }
 
+    /// Replaces the published value. The leadership and its token stay. Needs feature level 10.
+    ///
+    /// Cancel safety: the value may still be replaced after the future is dropped.
+    ///
+    /// # Errors
+    /// [`LockError::Lost`] if the leadership has ended, and [`LockError::Write`].
+    pub async fn publish(&self, value: impl Into<Bytes>) -> Result<(), LockError> {
+        self.0.publish(value.into()).await
+    }
+
     /// Gives up the leadership. The next candidate leads at once.
     ///
     /// Cancel safety: the leadership is given up even if the future is dropped.
@@ -178,25 +215,25 @@ impl ElectionGuard {
 pub struct ElectionWatch {
     watch: KvWatch,
     election: Election,
-    /// Values of all candidates by token. The first one leads.
-    candidates: BTreeMap<u64, Bytes>,
-    /// Token that was delivered last; `None` before the first one.
-    delivered: Option<Option<u64>>,
+    /// All candidates by token. The first one leads.
+    candidates: BTreeMap<u64, ElectionLeader>,
+    /// Token and revision of the leader that was delivered last; `None` before the first one.
+    delivered: Option<Option<(u64, u64)>>,
 }
 
 impl ElectionWatch {
     /// Estimate of the memory that the watch keeps alive, in bytes. It holds the values of all candidates.
     #[must_use]
     pub fn kept_bytes(&self) -> usize {
-        let entry_bytes = 2 * size_of::<(u64, Bytes)>();
+        let entry_bytes = 2 * size_of::<(u64, ElectionLeader)>();
         self.candidates
             .values()
-            .map(|value| value.len() + entry_bytes)
+            .map(|candidate| candidate.value.len() + entry_bytes)
             .sum()
     }
 
-    /// Returns the current leader at the first call, and later waits for another one. `None` means that nobody leads.
-    /// Leaders that were replaced before the call are left out.
+    /// Returns the current leader at the first call, and later waits for another leader or a new value. `None` means that
+    /// nobody leads. Leaders and values that were replaced before the call are left out.
     ///
     /// Cancel safety: a dropped future loses no change.
     ///
@@ -211,12 +248,12 @@ impl ElectionWatch {
         }
     }
 
-    /// Applies an update to the candidates. Returns whether there is another leader to deliver.
+    /// Applies an update to the candidates. Returns whether there is another leader or value to deliver.
     fn absorb(&mut self, update: Result<KvUpdate, KvWatchError>) -> Result<bool, KvWatchError> {
         let is_complete = match update {
             Ok(KvUpdate::Snapshot { entries, last, .. }) => {
                 let entries = entries.into_iter();
-                let candidates = entries.map(|(_, entry)| (entry.create_revision, entry.value));
+                let candidates = entries.map(|(_, entry)| (entry.create_revision, leader(entry)));
                 self.candidates.extend(candidates);
                 last
             }
@@ -226,7 +263,7 @@ impl ElectionWatch {
                         self.candidates.remove(&previous.create_revision);
                     }
                     if let Some(entry) = event.entry {
-                        self.candidates.insert(entry.create_revision, entry.value);
+                        self.candidates.insert(entry.create_revision, leader(entry));
                     }
                 }
                 true
@@ -241,14 +278,13 @@ impl ElectionWatch {
             Err(error) => return Err(error),
             Ok(_) => false,
         };
-        let token = self.candidates.keys().next().copied();
-        Ok(is_complete && self.delivered.replace(token) != Some(token))
+        let first = self.candidates.values().next();
+        let first = first.map(|leader| (leader.token, leader.revision));
+        Ok(is_complete && self.delivered.replace(first) != Some(first))
     }
 
     fn leader(&self) -> Option<ElectionLeader> {
-        let (&token, value) = self.candidates.first_key_value()?;
-        let value = value.clone();
-        Some(ElectionLeader { value, token })
+        self.candidates.values().next().cloned()
     }
 }
 

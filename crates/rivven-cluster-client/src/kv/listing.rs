@@ -1,6 +1,7 @@
 //! [`KvListing`]: the result of listing a range of keys.
 
-use rivven_kv::KvEntry;
+use bytes::Bytes;
+use rivven_kv::{KvEntry, KvPage};
 
 /// Keys of a range at one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,4 +13,31 @@ pub struct KvListing {
     pub entries: Vec<(String, KvEntry)>,
     /// Whether the range has more keys than the limit.
     pub more: bool,
+}
+
+/// Whether a listing has the values of its keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Values {
+    Included,
+    Omitted,
+}
+
+impl KvListing {
+    pub(super) fn of_page(page: KvPage) -> Self {
+        Self {
+            revision: page.revision,
+            entries: page.entries,
+            more: page.more,
+        }
+    }
+
+    /// The listing, with empty values if they are omitted.
+    pub(super) fn with(mut self, values: Values) -> Self {
+        if values == Values::Omitted {
+            for (_, entry) in &mut self.entries {
+                entry.value = Bytes::new();
+            }
+        }
+        self
+    }
 }

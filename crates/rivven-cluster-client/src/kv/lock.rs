@@ -10,6 +10,7 @@ use super::{
     contender::{Contender, Queue},
     lock_error::{LockError, LockLost},
     queue_keys::QueueKind,
+    queue_listing::LockContender,
 };
 use crate::WriteError;
 
@@ -44,14 +45,20 @@ use crate::WriteError;
 /// # }
 /// ```
 #[derive(Clone, Debug)]
-pub struct Lock(Queue);
+pub struct Lock {
+    queue: Queue,
+    value: Bytes,
+}
 
 impl Kv {
     /// The lock `name`: 1 to 200 ASCII letters, digits and characters
     /// of `.-_:/`. Other names fail when the lock is acquired.
     #[must_use]
     pub fn lock(&self, name: impl Into<String>) -> Lock {
-        Lock(Queue::new(self, QueueKind::Lock, name.into()))
+        Lock {
+            queue: Queue::new(self, QueueKind::Lock, name.into()),
+            value: Bytes::new(),
+        }
     }
 }
 
@@ -63,7 +70,15 @@ impl Lock {
     /// disk or an election of a Raft leader costs the lock.
     #[must_use]
     pub const fn with_ttl(mut self, ttl: Duration) -> Self {
-        self.0.ttl = ttl;
+        self.queue.ttl = ttl;
+        self
+    }
+
+    /// Sets the value that others see among the [contenders](Self::contenders), such as the name of this host. Keep it
+    /// short: those of all contenders are read together. The default is empty.
+    #[must_use]
+    pub fn with_value(mut self, value: impl Into<Bytes>) -> Self {
+        self.value = value.into();
         self
     }
 
@@ -73,7 +88,7 @@ impl Lock {
     /// holder must not wait for the same lock again.
     #[must_use]
     pub const fn shared(mut self) -> Self {
-        self.0.limit = Some(HolderLimit::SHARED);
+        self.queue.limit = Some(HolderLimit::SHARED);
         self
     }
 
@@ -83,7 +98,7 @@ impl Lock {
     /// them allows.
     #[must_use]
     pub const fn counted(mut self, holders: u32) -> Self {
-        self.0.limit = HolderLimit::new(holders);
+        self.queue.limit = HolderLimit::new(holders);
         self
     }
 
@@ -94,7 +109,7 @@ impl Lock {
     /// # Errors
     /// [`LockError`].
     pub async fn lock(&self) -> Result<LockGuard, LockError> {
-        Ok(LockGuard(self.0.acquire(Bytes::new()).await?))
+        Ok(LockGuard(self.queue.acquire(self.value.clone()).await?))
     }
 
     /// Acquires the lock if that needs no wait, and returns `None` otherwise. Writes nothing while the lock has no room.
@@ -102,7 +117,7 @@ impl Lock {
     /// # Errors
     /// [`LockError`].
     pub async fn try_lock(&self) -> Result<Option<LockGuard>, LockError> {
-        Ok(self.0.try_acquire(Bytes::new()).await?.map(LockGuard))
+        Ok(self.queue.try_acquire(self.value.clone()).await?.map(LockGuard))
     }
 
     /// Same as [`Self::lock`], but returns `None` if the lock is not acquired within `limit`.
@@ -114,6 +129,14 @@ impl Lock {
             Ok(locked) => locked.map(Some),
             Err(_) => Ok(None),
         }
+    }
+
+    /// The holders, and then the waiting contenders in their order. Linearizable.
+    ///
+    /// # Errors
+    /// [`LockError::InvalidName`] and [`LockError::Read`].
+    pub async fn contenders(&self) -> Result<Vec<LockContender>, LockError> {
+        Ok(self.queue.keys()?.contenders(&self.queue.kv).await?)
     }
 }
 

@@ -20,15 +20,15 @@ pub(super) const fn of_lease(response: &KvResponse) -> Option<Duration> {
     }
 }
 
-/// Names the cause and the remedy if a write that `keeps_expiry` is refused below feature level 10. A node of release
-/// 0.1.5 refuses it as malformed. Returns any other `error` unchanged.
-pub(super) fn explain(keeps_expiry: bool, error: WriteError) -> WriteError {
+/// Names the cause and the remedy if a write with a `part_of_level_10` is refused below that feature level. A node of
+/// release 0.1.5 refuses it as malformed. Returns any other `error` unchanged.
+pub(super) fn explain(part_of_level_10: Option<&str>, error: WriteError) -> WriteError {
     let causes = [codes::FEATURE_NOT_FINALIZED, codes::MALFORMED_REQUEST];
-    if !keeps_expiry || !causes.iter().any(|code| error.code() == *code) {
+    let Some(part) = part_of_level_10.filter(|_| causes.iter().any(|code| error.code() == *code)) else {
         return error;
-    }
-    let message = "keeping the expiry of a key needs level 10 of feature `rivven`; upgrade every member, then finalise \
-                   the level";
+    };
+    let message =
+        format!("{part} needs level 10 of feature `rivven`; upgrade every member, then finalise the level");
     WriteError::Refused(Refusal::new(codes::FEATURE_NOT_FINALIZED, message))
 }
 
@@ -51,7 +51,8 @@ mod tests {
             (false, "malformed-request", "malformed-request"),
         ] {
             let error = WriteError::Refused(Refusal::new(refused, ""));
-            assert_eq!(explain(keeps_expiry, error).code(), explained);
+            let part = keeps_expiry.then_some("keeping the expiry of a key");
+            assert_eq!(explain(part, error).code(), explained);
         }
     }
 }

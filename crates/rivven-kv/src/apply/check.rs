@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rivven_types::codes;
 
 use crate::{
-    KeyRange, KvCommand, KvOp, KvTxn, Lifetime, Refusal,
+    KeyRange, KvCommand, KvCompare, KvOp, KvTxn, Lifetime, Refusal,
     lease::{MAX_LEASE_TTL_MS, MIN_LEASE_TTL_MS},
 };
 
@@ -18,6 +18,10 @@ pub const MAX_VALUE_BYTES: usize = 1 << 20;
 ///
 /// In a cluster, this is the default of the setting `transaction-operations`, which can allow more.
 pub const MAX_TXN_OPS: usize = 128;
+
+/// Maximum sum of the numbers with which the conditions of one transaction
+/// [count keys](crate::CompareTarget::KeyCount). Other commands wait while the keys are counted.
+pub const MAX_COUNTED_KEYS: usize = 10_000;
 
 impl KvCommand {
     /// Checks the static limits, such as the length of keys.
@@ -61,11 +65,24 @@ pub fn check_txn_entries(txn: &KvTxn) -> Result<(), Refusal> {
     txn.compare
         .iter()
         .try_for_each(|compare| check_key(&compare.key))?;
+    check_counts(&txn.compare)?;
     txn.then.iter().chain(&txn.otherwise).try_for_each(|op| match op {
         KvOp::Put { key, value, lifetime } => check_put(key, value, *lifetime),
         KvOp::Delete { key } => check_key(key),
         KvOp::DeleteRange { range } | KvOp::Range { range, .. } => check_range(range),
     })
+}
+
+fn check_counts(conditions: &[KvCompare]) -> Result<(), Refusal> {
+    let counts = conditions.iter().filter_map(KvCompare::counted_keys);
+    let sum = counts.fold(0, usize::saturating_add);
+    if sum > MAX_COUNTED_KEYS {
+        let message = format!(
+            "the conditions count up to {sum} keys, the fixed limit is {MAX_COUNTED_KEYS}; keep the number in a key"
+        );
+        return Err(Refusal::new(codes::OPERATIONS_OUT_OF_RANGE, message));
+    }
+    Ok(())
 }
 
 fn check_put(key: &str, value: &Bytes, lifetime: Lifetime) -> Result<(), Refusal> {

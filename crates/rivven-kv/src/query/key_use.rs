@@ -2,7 +2,7 @@
 
 use rivven_types::internal::encoding;
 
-use super::predecessor::PredecessorQuery;
+use super::{listing::ListQuery, predecessor::PredecessorQuery};
 use crate::{KeyRange, KvCommand, KvOp, KvQuery, KvStore, KvTxn};
 
 /// Keys that a command or query uses.
@@ -47,10 +47,7 @@ impl KvCommand {
 
 impl KvTxn {
     fn key_uses(&self) -> Vec<KeyUse> {
-        let compared = self
-            .compare
-            .iter()
-            .map(|compare| KeyUse::read(KeyRange::key(&compare.key)));
+        let compared = self.compare.iter().map(|compare| KeyUse::read(compare.keys()));
         let operations = self.then.iter().chain(&self.otherwise).map(|op| match op {
             KvOp::Put { key, .. } | KvOp::Delete { key } => KeyUse::write(KeyRange::key(key)),
             KvOp::DeleteRange { range } => KeyUse::write(range.clone()),
@@ -67,6 +64,12 @@ impl KvStore {
     pub fn keys_of_query(query: &[u8]) -> Option<Vec<KeyUse>> {
         if let Some(query) = PredecessorQuery::decode(query) {
             return Some(vec![KeyUse::read(query.range)]);
+        }
+        if let Some(query) = ListQuery::decode(query) {
+            return Some(match query {
+                ListQuery::Keys { range, .. } => vec![KeyUse::read(range)],
+                ListQuery::Leases { .. } | ListQuery::LeaseKeys { .. } => Vec::new(),
+            });
         }
         Some(match encoding::from_bytes(query).ok()? {
             KvQuery::Get { key, .. } => vec![KeyUse::read(KeyRange::key(key))],

@@ -5,8 +5,7 @@
 //!
 //! - The last holder has counted all others, so the limit of no holder is exceeded, also if the limits differ.
 //! - Contenders only ever leave ahead of a key, so a holder stays one, and nobody is overtaken.
-//! - A key without a limit is exclusive. So is every contender of the HTTP API and of release 0.1.5, which waits for all
-//!   keys before its own.
+//! - A key without a limit is exclusive. So is every contender of release 0.1.5, which waits for all keys before its own.
 //!
 //! A release wakes only contenders that can hold next. Any holder of a counted lock can make room, so the first waiter
 //! watches the whole queue. Each further waiter watches the waiter before it, which writes its key once it holds.
@@ -39,12 +38,29 @@ impl HolderLimit {
     }
 
     /// Limit that `key` ends with. Anything unknown is exclusive, which is safe beside every holder.
-    pub(super) fn of_key(key: &str) -> Self {
+    #[must_use]
+    pub fn of_key(key: &str) -> Self {
         match key.rsplit_once(SEPARATOR) {
             Some((_, SHARED)) => Self::SHARED,
             Some((_, count)) => count.parse().ok().and_then(Self::new).unwrap_or(Self::EXCLUSIVE),
             None => Self::EXCLUSIVE,
         }
+    }
+
+    /// Number of holders among the contenders with these `keys`, in the order of their arrival.
+    pub fn holders<'a>(keys: impl Iterator<Item = &'a str>) -> usize {
+        let mut smallest = Self::SHARED;
+        let holders = keys.enumerate().take_while(|(place, key)| {
+            smallest = smallest.min(Self::of_key(key));
+            smallest.has_room(*place)
+        });
+        holders.count()
+    }
+
+    /// Largest number of holders; `None` for a shared contender.
+    #[must_use]
+    pub fn count(self) -> Option<u32> {
+        (self != Self::SHARED).then_some(self.0)
     }
 
     /// Whether there is room beside `others`.
@@ -273,6 +289,8 @@ mod tests {
                 let mut behind = queue.contenders[queue.entitled()..].iter();
                 let overtakes = behind.any(|(_, turn)| matches!(turn, Some(Turn::Hold { .. })));
                 prop_assert!(!overtakes);
+                let keys = queue.contenders.iter().map(|(key, _)| key.as_str());
+                prop_assert_eq!(HolderLimit::holders(keys), queue.entitled());
             }
         }
     }

@@ -228,6 +228,19 @@ impl Model {
             CompareTarget::CreateRevision(Comparison::NotEqual, to) => {
                 entry.map_or(0, |entry| entry.create_revision) != *to
             }
+            CompareTarget::KeyCount(how, to) => {
+                let keys = self.now().keys().filter(|key| key.starts_with(&compare.key));
+                let order = keys.count().cmp(&(*to as usize));
+                match how {
+                    Comparison::Equal => order.is_eq(),
+                    Comparison::NotEqual => order.is_ne(),
+                    Comparison::Less => order.is_lt(),
+                    Comparison::Greater => order.is_gt(),
+                }
+            }
+            CompareTarget::Lease(Comparison::Equal, to) => {
+                entry.and_then(|entry| entry.lease).unwrap_or(LeaseId(0)) == LeaseId(*to)
+            }
             other => unreachable!("not generated: {other:?}"),
         }
     }

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use rivven_kv::{KvQuery, Refusal};
+use rivven_kv::{Refusal, internal::RestrictedReader};
 use rivven_raft_client::submit::Proposal;
 use rivven_raft_client::{
     Consistency, ReadError,
@@ -21,7 +21,7 @@ use rivven_transport_rpc::{
     Caller, Rejection,
     identity::{Rights, Role},
 };
-use rivven_types::{codes, internal::encoding};
+use rivven_types::codes;
 use tokio::time::{Instant, timeout};
 
 use super::observer::Observer;
@@ -32,7 +32,7 @@ use crate::{
         reject::{malformed, stopped},
         relay,
     },
-    state::erased::{ErasedMachine, MachineType},
+    state::erased::MachineType,
 };
 
 /// Longest delay of an answer.
@@ -285,13 +285,18 @@ pub(super) async fn query(
     } else {
         left
     };
-    let restricted = sender.filter(|_| keys.is_some());
+    let restricted = sender.zip(keys).map(|(client, keys)| RestrictedReader {
+        name: &client.name,
+        prefixes: keys.list().iter().map(|grant| &*grant.prefix).collect(),
+    });
     let read = node
         .read_erased(query.consistency, within, |machine| {
             let answer = machine.query(role, keys, &query.body)?;
-            restricted.map_or(Ok(()), |client| {
-                check_lease_owner(machine, &client.name, &query.body)
-            })?;
+            if let Some((reader, store)) = restricted.as_ref().zip(machine.queried_store())
+                && let Some(answer) = store.answer_restricted(reader, &query.body)?
+            {
+                return Ok(answer);
+            }
             let kept = node.shared.readers.kept_store(machine, &query.body);
             kept.map_or(Ok(answer), |kept| kept.answer(&query.body))
         })
@@ -319,14 +324,6 @@ pub(super) async fn query(
             cause: error.to_string(),
         },
     })
-}
-
-/// Refuses a query about a lease of another client.
-fn check_lease_owner(machine: &dyn ErasedMachine, client: &str, query: &[u8]) -> Result<(), Refusal> {
-    match (machine.queried_store(), encoding::from_bytes(query)) {
-        (Some(store), Ok(KvQuery::Lease { lease })) => store.check_lease_owner(client, lease),
-        _ => Ok(()),
-    }
 }
 
 /// Response that makes the client ask another node, if this one must not answer `query`.

@@ -75,8 +75,11 @@ impl<S: StateMachine + AsRef<KvStore>> Client<S> {
         lease: LeaseId,
         consistency: Consistency,
     ) -> Result<Read<Option<KvLease>>, ReadError> {
-        let read = self.ask_kv(consistency, &KvQuery::Lease { lease }).await?;
-        match read.value {
+        let query = encode(&KvQuery::Lease { lease })?;
+        let read = self.query(consistency, query, self.timeout).await?;
+        // The answer of release 0.1.5 ends before the remaining time. A zero byte stands for none, or is ignored.
+        let answer = [&read.value[..], &[0]].concat();
+        match decode(&answer)? {
             KvAnswer::Lease(lease) => Ok(Read::new(lease, read.applied_index)),
             other => Err(unexpected(&other)),
         }

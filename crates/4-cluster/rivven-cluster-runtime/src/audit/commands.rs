@@ -2,7 +2,7 @@
 
 use rivven_cluster_metadata::{machine::OpResponse, op::Op};
 use rivven_raft::{
-    keys::{KeyRange, KvCommand, KvOp, KvQuery, KvResponse},
+    keys::{KeyRange, KvCommand, KvOp, KvQuery, KvResponse, KvStore},
     monitoring::{CommandObserver, ObservedCommand, ObservedResult, OwnChange},
 };
 use rivven_transport::identity::Rights;
@@ -137,11 +137,13 @@ fn operation(op: KvOp) -> Option<(&'static str, String)> {
 
 /// Keys that an encoded query reads; empty if it reads something else.
 fn keys_read(query: &[u8]) -> String {
-    match encoding::from_bytes(query) {
-        Ok(KvQuery::Get { key, .. }) => key,
-        Ok(KvQuery::Range { range, .. } | KvQuery::Changes { range, .. }) => range_text(&range),
-        Ok(KvQuery::Lease { .. }) | Err(_) => String::new(),
+    if let Ok(KvQuery::Get { key, .. }) = encoding::from_bytes(query) {
+        return key;
     }
+    let uses = KvStore::keys_of_query(query).unwrap_or_default();
+    uses.first()
+        .map(|used| range_text(&used.keys))
+        .unwrap_or_default()
 }
 
 /// Range as its first key and the key behind its end, such as `a/ to a0`.

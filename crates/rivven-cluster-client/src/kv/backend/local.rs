@@ -8,14 +8,18 @@ use rivven_cluster_metadata::{
 };
 use rivven_kv::{
     KeyRange, KvEntry, KvLease, LeaseId,
-    internal::{Predecessor, PredecessorQuery},
+    internal::{ListAnswer, ListQuery, Predecessor, PredecessorQuery, RestrictedReader},
 };
 use rivven_raft_client::{ProposeOptions, Read};
 use rivven_transport::identity::Rights;
 
 use crate::{
     ReadError, WriteError,
-    kv::{listing::KvListing, node::KvNode, read_options::ReadOptions},
+    kv::{
+        listing::{KvListing, Values},
+        node::KvNode,
+        read_options::ReadOptions,
+    },
 };
 
 /// Backend that uses the node of this process. Holding the backend does not keep the node running.
@@ -77,6 +81,7 @@ impl Local {
         range: &KeyRange,
         revision: Option<u64>,
         limit: usize,
+        values: Values,
         options: ReadOptions,
     ) -> Result<KvListing, ReadError> {
         // Lock the state only to clone the map. The clone is cheap, because it shares the map's contents.
@@ -88,11 +93,28 @@ impl Local {
         let revision = revision.unwrap_or(kv.revision());
         let mut left = kv.range_at(range, revision)?;
         let owned = |(key, entry): (&str, &KvEntry)| (key.to_owned(), entry.clone());
-        Ok(KvListing {
+        let listing = KvListing {
             revision,
             entries: left.by_ref().take(limit).map(owned).collect(),
             more: left.next().is_some(),
-        })
+        };
+        Ok(listing.with(values))
+    }
+
+    pub(super) async fn list(
+        &self,
+        query: &ListQuery,
+        options: ReadOptions,
+    ) -> Result<ListAnswer, ReadError> {
+        let reader = self.rights.keys().map(|keys| RestrictedReader {
+            name: self.rights.name(),
+            prefixes: keys.list().iter().map(|grant| &*grant.prefix).collect(),
+        });
+        let answer = self.read(options, |state| query.answer(&state.kv, reader.as_ref()));
+        Ok(answer
+            .await?
+            .value
+            .map_err(rivven_raft_client::ReadError::Refused)?)
     }
 
     pub(super) async fn lease(

@@ -53,12 +53,20 @@ fn op() -> impl Strategy<Value = KvOp> {
 }
 
 fn compare() -> impl Strategy<Value = KvCompare> {
+    let comparisons = vec![
+        Comparison::Equal,
+        Comparison::NotEqual,
+        Comparison::Less,
+        Comparison::Greater,
+    ];
     let target = prop_oneof![
         any::<bool>().prop_map(CompareTarget::Exists),
         value().prop_map(|value| CompareTarget::Value(Comparison::Less, value)),
         (0..3_u64).prop_map(|to| CompareTarget::Version(Comparison::Greater, to)),
         (0..40_u64).prop_map(|to| CompareTarget::ModRevision(Comparison::Equal, to)),
         (0..40_u64).prop_map(|to| CompareTarget::CreateRevision(Comparison::NotEqual, to)),
+        (select(comparisons), 0..3_u32).prop_map(|(how, to)| CompareTarget::KeyCount(how, to)),
+        (0..4_u64).prop_map(|to| CompareTarget::Lease(Comparison::Equal, to)),
     ];
     (key(), target).prop_map(|(key, target)| KvCompare::new(key, target))
 }

@@ -19,9 +19,9 @@ use std::{
     time::Duration,
 };
 
-use rivven_kv::{KeyRange, KvEntry, KvQuery, KvStore};
+use rivven_kv::{KeyRange, KvEntry, KvStore};
 use rivven_transport_rpc::admission::WatchMemory;
-use rivven_types::internal::{encoding, lock};
+use rivven_types::internal::lock;
 use tokio::{sync::Notify, time::Instant};
 
 use super::size::{entry_bytes, event_bytes};
@@ -102,10 +102,7 @@ impl KeptStores {
 
     /// Returns the store that answers `query`, if it continues a listing whose revision `store` has dropped.
     pub(crate) fn source(&self, store: &KvStore, query: &[u8], now: Instant) -> Option<KvStore> {
-        let KvQuery::Range { revision, .. } = encoding::from_bytes(query).ok()? else {
-            return None;
-        };
-        self.source_at(store, revision?, now)
+        self.source_at(store, KvStore::listed_revision(query)?, now)
     }
 
     /// Like [`Self::source`], for a page at `revision`.

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*};
-use rivven_kv::KvCommand;
+use rivven_kv::{KvCommand, KvQuery};
 use rivven_transport_rpc::admission::Admission;
 
 use super::*;
