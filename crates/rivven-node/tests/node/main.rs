@@ -26,6 +26,7 @@ mod founding;
 mod full_disk;
 mod groups;
 mod health;
+mod http_streams;
 mod https;
 mod imports;
 mod in_process;
