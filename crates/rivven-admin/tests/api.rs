@@ -324,6 +324,14 @@ async fn a_watch_sends_the_state_then_changes_and_says_how_it_ends() {
     assert_eq!(frame(&mut resumed).await, change);
 
     protocol::the_limit_of_watches_is_named(&api, 2).await;
+    let mut all = watch("/v1/watch?prefix=w/&from_revision=0".into()).await;
+    let oldest = frame(&mut all).await;
+    assert!(
+        oldest.starts_with(&format!("event: changes\nid: {first}\n")),
+        "{oldest}"
+    );
+    drop(all);
+    api.cluster.kv().compact(first).await.unwrap();
     let mut forgotten = watch("/v1/watch?from_revision=0".into()).await;
     let end = frame(&mut forgotten).await;
     assert!(

@@ -16,6 +16,8 @@ pub enum WatchFrom {
     /// Start with a snapshot of the current keys, followed by later changes.
     Current,
     /// Start with the changes of this revision. To resume, use the revision after the last one received.
+    ///
+    /// Revisions begin at 1, so 0 and 1 both ask for all changes.
     Revision(u64),
 }
 

@@ -125,7 +125,7 @@ impl<S: StateMachine + AsRef<KvStore>> RaftNode<S> {
             range,
             state: match from {
                 WatchFrom::Current => State::New,
-                WatchFrom::Revision(next) => State::Changes { next },
+                WatchFrom::Revision(next) => State::Changes { next: next.max(1) },
             },
             machine: PhantomData,
         }

@@ -169,7 +169,7 @@ impl<S: StateMachine> KvClientWatch<S> {
     pub(super) fn new(client: Client<S>, range: KeyRange, from: WatchFrom) -> Self {
         let state = match from {
             WatchFrom::Current => State::New,
-            WatchFrom::Revision(revision) => State::Changes(Reading::from(revision, None)),
+            WatchFrom::Revision(revision) => State::Changes(Reading::from(revision.max(1), None)),
         };
         let watches = Arc::clone(&client.inner.watches);
         let id = watches.new_id();
