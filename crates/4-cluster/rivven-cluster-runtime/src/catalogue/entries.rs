@@ -261,8 +261,8 @@ catalogue! {
     }
     /// The cluster does not let a node join, for the reason in the message.
     NotLetIn("not-let-in", Degraded, "the cluster does not let it join") {
-        remedy: "correct the cause that the message names; the node asks again every 2 s",
-        command: Anywhere("rivven-node member list"),
+        remedy: "add the node if it is yours, or correct the cause that the message names; the node asks again every 2 s",
+        command: Anywhere("rivven-node member add {node}"),
         explains: &[NotFounded],
     }
     /// A node is shutting down.
