@@ -89,7 +89,24 @@ struct EtcdKey {
     key: String,
     #[serde(default)]
     value: String,
-    lease: Option<IgnoredAny>,
+    lease: Option<EtcdLease>,
+}
+
+/// Id of a lease; 0 stands for none. The gateway of etcd writes numbers as text.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "the id of a lease")]
+enum EtcdLease {
+    Number(i64),
+    Text(String),
+}
+
+impl EtcdLease {
+    fn exists(&self) -> bool {
+        match self {
+            Self::Number(id) => *id != 0,
+            Self::Text(id) => id != "0",
+        }
+    }
 }
 
 #[derive(Deserialize)]
@@ -143,7 +160,12 @@ impl Dump {
     /// Reads `text` in any of the formats, and puts `prefix` before each key.
     pub(super) fn parse(text: &str, prefix: &str) -> Result<Self, String> {
         let mut dump = Self::default();
-        if text.trim_start().starts_with('[') {
+        let is_array = text.trim_start().starts_with('[');
+        if is_array && is_array_of_lines(text)? {
+            for lines in documents::<Vec<Line>>(text) {
+                dump.add_lines(prefix, lines?.into_iter().map(Ok))?;
+            }
+        } else if is_array {
             for list in documents::<Vec<ConsulKey>>(text) {
                 for entry in list? {
                     dump.flagged += u64::from(entry.flags != 0);
@@ -158,27 +180,7 @@ impl Dump {
         {
             documents(text).try_for_each(|range| dump.add_range(prefix, range?))?;
         } else {
-            // The lines are counted, so that exports may be sorted or joined.
-            let mut open_exports = 0_i64;
-            let mut missing_lines = 0_i64;
-            for line in documents(text) {
-                let Line {
-                    key,
-                    value,
-                    value_base64,
-                    first,
-                    lines,
-                } = line?;
-                open_exports += i64::from(first) - i64::from(lines.is_some());
-                missing_lines += i64::from(lines.unwrap_or(0)) - 1;
-                let value = match (value, value_base64) {
-                    (Some(text), None) => text.into_bytes(),
-                    (None, Some(encoded)) => base64(&key, &encoded)?,
-                    _ => return Err(format!("the key {key} needs either `value` or `value_base64`")),
-                };
-                dump.add(prefix, &key, &value);
-            }
-            dump.is_cut = open_exports > 0 || missing_lines > 0;
+            dump.add_lines(prefix, documents(text))?;
         }
         dump.sort()?;
         Ok(dump)
@@ -215,13 +217,42 @@ impl Dump {
         }
     }
 
+    fn add_lines(
+        &mut self,
+        prefix: &str,
+        lines: impl Iterator<Item = Result<Line, String>>,
+    ) -> Result<(), String> {
+        // The lines are counted, so that exports may be sorted or joined.
+        let mut open_exports = 0_i64;
+        let mut missing_lines = 0_i64;
+        for line in lines {
+            let Line {
+                key,
+                value,
+                value_base64,
+                first,
+                lines,
+            } = line?;
+            open_exports += i64::from(first) - i64::from(lines.is_some());
+            missing_lines += i64::from(lines.unwrap_or(0)) - 1;
+            let value = match (value, value_base64) {
+                (Some(text), None) => text.into_bytes(),
+                (None, Some(encoded)) => base64(&key, &encoded)?,
+                _ => return Err(format!("the key {key} needs either `value` or `value_base64`")),
+            };
+            self.add(prefix, &key, &value);
+        }
+        self.is_cut |= open_exports > 0 || missing_lines > 0;
+        Ok(())
+    }
+
     fn add_range(&mut self, prefix: &str, range: EtcdRange) -> Result<(), String> {
         if range.more {
             return Err("etcd has more keys than it has printed, because of --limit".into());
         }
         for entry in range.kvs {
             let key = String::from_utf8(base64(&entry.key, &entry.key)?);
-            match (key, entry.lease) {
+            match (key, entry.lease.filter(EtcdLease::exists)) {
                 (_, Some(_)) => self.leased += 1,
                 (Ok(key), None) => self.add(prefix, &key, &base64(&key, &entry.value)?),
                 (Err(_), None) => self
@@ -248,6 +279,33 @@ impl Dump {
         self.keys.extend([prefix, key]);
         self.values.extend(value);
     }
+}
+
+/// Whether the array in `text` holds the lines of `kv export`, as `jq -s` writes them, and not the keys of Consul.
+///
+/// # Errors
+/// It has the marks of neither, so its values could be text or base64.
+fn is_array_of_lines(text: &str) -> Result<bool, String> {
+    #[derive(Deserialize)]
+    struct Marks {
+        flags: Option<IgnoredAny>,
+        first: Option<IgnoredAny>,
+        lines: Option<IgnoredAny>,
+    }
+
+    let keys = documents::<Vec<Marks>>(text)
+        .next()
+        .transpose()?
+        .unwrap_or_default();
+    if keys.first().is_none_or(|key| key.flags.is_some()) {
+        return Ok(false);
+    }
+    if keys.iter().any(|key| key.first.is_some() || key.lines.is_some()) {
+        return Ok(true);
+    }
+    Err("the array comes neither from `consul kv export`, whose keys have `flags`, nor from `kv export`. If its \
+         values are plain text, turn it into lines with `jq -c '.[]'`"
+        .into())
 }
 
 /// Parses a sequence of JSON values. An error names its line and column.
@@ -281,6 +339,24 @@ mod tests {
             );
             assert_eq!((dump.leased, dump.flagged), (leased, flagged));
         }
+    }
+
+    #[test]
+    fn the_lease_0_of_etcd_is_no_lease() {
+        for (lease, keys) in [("0", 1), (r#""0""#, 1), ("null", 1), ("-7", 0), (r#""7587""#, 0)] {
+            let text = format!(r#"{{"header":{{}},"kvs":[{{"key":"YQ==","lease":{lease}}}]}}"#);
+            assert_eq!(Dump::parse(&text, "").unwrap().len(), keys, "{lease}");
+        }
+    }
+
+    #[test]
+    fn an_array_of_lines_is_read_if_it_has_the_marks_of_an_export() {
+        let array = r#"[{"key":"a","value":"1","first":true},{"key":"b","value_base64":"/w==","lines":2}]"#;
+        let dump = Dump::parse(array, "").unwrap();
+        assert_eq!(Vec::from_iter(dump.entries()), [("a", &b"1"[..]), ("b", &[0xff])]);
+        assert!(!dump.is_cut);
+        let cause = Dump::parse(r#"[{"key":"a","value":"text"}]"#, "").unwrap_err();
+        assert!(cause.contains("jq -c '.[]'"), "{cause}");
     }
 
     #[test]

@@ -84,14 +84,21 @@ impl Syntax {
         let lines = text
             .lines()
             .map(|line| line.trim_start_matches('\u{feff}').trim_start());
-        (1..)
+        let operations: Vec<KvOp> = (1..)
             .zip(lines)
             .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
             .map(|(number, line)| {
                 let parsed = self.parse_operation(line, true);
                 parsed.map_err(|wrong| failure(line, wrong).after(&format!("line {number}: ")))
             })
-            .collect()
+            .collect::<Result<_, _>>()?;
+        // Usually the command that was to write them has failed.
+        if operations.is_empty() {
+            let cause = "standard input has no operation, and nothing was changed";
+            let remedy = "send one operation per line, and check the command that writes them";
+            return Err(Failure::new(codes::BAD_OPERATION, cause).with_remedy(remedy));
+        }
+        Ok(operations)
     }
 
     /// Parses an operation, such as `put KEY VALUE`.
@@ -299,6 +306,14 @@ mod tests {
         assert_eq!(lines, Ok(vec![KvOp::put("a", "1"), KvOp::get("b")]));
         let wrong = Syntax::Quoted.lines("get a\n\nput a 1 \n").unwrap_err();
         assert_eq!(wrong, failure("put a 1 ", UNCLEAR_SPACES).after("line 3: "));
+    }
+
+    #[test]
+    fn input_without_an_operation_is_refused() {
+        for text in ["", " \n\n", "\u{feff}", "# nothing\n"] {
+            let refused = Syntax::Quoted.lines(text).unwrap_err();
+            assert_eq!(refused.code(), "bad-operation", "{text:?}");
+        }
     }
 
     #[test]
