@@ -19,7 +19,7 @@ use serde::Serialize;
 pub(crate) use self::file::{Context, Contexts};
 use super::{
     failure::{Failure, unusable_certificate},
-    output::{Output, joined, printable, table},
+    output::{Output, joined, printable, shown, table},
     runtime::block_on,
     typed::trimmed,
 };
@@ -181,7 +181,7 @@ fn set(mut contexts: Contexts, args: SetArgs, out: &mut Output) -> Result<(), Fa
     let is_current = *contexts.current.get_or_insert_with(|| name.clone()) == name;
     let path = contexts.save()?;
     out.fields(serde_json::json!({ "name": name, "is_current": is_current, "file": path.to_string_lossy() }));
-    out.line(format_args!("saved {name} in {}", path.display()));
+    out.line(format_args!("saved {name} in {}", shown(&path)));
     if !is_current {
         out.line(format_args!(
             "use it with {}, or by default after `{}`",

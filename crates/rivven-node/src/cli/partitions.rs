@@ -16,7 +16,7 @@ use self::drain::{DrainArgs, ResumeArgs};
 use super::{
     args::{AskArgs, ChangeArgs},
     failure::{Failure, not_written},
-    output::{Output, sizes, table},
+    output::{Output, shown, sizes, table},
     typed::trimmed,
 };
 
@@ -373,7 +373,7 @@ pub(crate) fn ring(svg: Option<&Path>, ask: &AskArgs, out: &mut Output) -> Resul
         return Ok(());
     }
     if let Some(file) = svg {
-        out.line(format_args!("drawn to {}", file.display()));
+        out.line(format_args!("drawn to {}", shown(file)));
     }
     let mut table = table(["NODE", "WEIGHT", "SHARE"]);
     for node in ring.nodes {

@@ -17,7 +17,7 @@ use self::{answers::Answers, contents::Contents};
 use crate::cli::{
     args::ChangeArgs,
     failure::{Failure, not_written},
-    output::Output,
+    output::{Output, shown},
     paths::is_standard,
 };
 
@@ -59,7 +59,7 @@ pub(crate) fn run(args: &DebugArgs, out: &mut Output) -> Result<(), Failure> {
     archive::save(&bytes, &file)?;
     let result = serde_json::json!({ "file": file.to_string_lossy(), "missing": contents.missing });
     let missing = contents.missing_text();
-    out.done(&result, format_args!("{missing}wrote {}", file.display()));
+    out.done(&result, format_args!("{missing}wrote {}", shown(&file)));
     Ok(())
 }
 
