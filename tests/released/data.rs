@@ -1,8 +1,7 @@
 //! The data directory and the store that a release has written open whole.
 //!
-//! Each file in `tests/golden` lists the files of one node: `file PATH SIZE`, then the rows of 64 bytes that are not
-//! zero, each after its position. The commit in its name wrote them in two starts, of which the second ended as the name
-//! says. Secret keys are left out.
+//! Each file in `tests/golden` lists the files of one node. The commit in its name wrote them in two starts, of which the
+//! second ended as the name says. Secret keys are left out.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -18,24 +17,9 @@ use rivven_group::{Groups, Offset, PartitionId, Subscription};
 use rivven_log::{Log, LogClient, LogOptions, RESTORING_SETTING, SegmentStore, Sequence};
 use rivven_state::prelude::*;
 
-pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+use crate::rows::unpack;
 
-pub(crate) fn unpack(rows: &str, dir: &Path) {
-    for file in rows.split("file ").skip(1) {
-        let mut lines = file.lines().map(|line| line.split_once(' ').unwrap());
-        let (name, size) = lines.next().unwrap();
-        let mut bytes = vec![0; size.parse().unwrap()];
-        for (at, row) in lines {
-            let values = (0..row.len())
-                .step_by(2)
-                .map(|digit| u8::from_str_radix(&row[digit..digit + 2], 16));
-            let place = bytes[at.parse::<usize>().unwrap()..].iter_mut();
-            place.zip(values).for_each(|(byte, value)| *byte = value.unwrap());
-        }
-        fs::create_dir_all(dir.join(name).parent().unwrap()).unwrap();
-        fs::write(dir.join(name), bytes).unwrap();
-    }
-}
+pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
 /// Configuration of the node in `dir`, with new certificates of its cluster.
 pub(crate) fn config(dir: &Path) -> ClusterConfig {

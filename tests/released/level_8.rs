@@ -20,7 +20,10 @@ use rivven_log::{Log, LogOptions, SegmentStore};
 use rivven_state::{Context, prelude::*};
 use serde::{Deserialize, Serialize};
 
-use crate::data::{LIMIT, Words, check, check_events, check_restored_records, check_words, config, unpack};
+use crate::{
+    data::{LIMIT, Words, check, check_events, check_restored_records, check_words, config},
+    rows::unpack,
+};
 
 const BACKUPS: &str = include_str!("../golden/44cb7210-backups.rows");
 

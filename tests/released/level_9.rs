@@ -22,7 +22,10 @@ use rivven_log::{Log, LogClient, LogOptions, SegmentStore};
 use rivven_state::prelude::*;
 use tokio::{sync::mpsc, time::timeout};
 
-use crate::data::{LIMIT, Words, check, check_events, check_restored_records, check_words, config, unpack};
+use crate::{
+    data::{LIMIT, Words, check, check_events, check_restored_records, check_words, config},
+    rows::unpack,
+};
 
 const BACKUPS: &str = include_str!("../golden/ee99fb3e-backups.rows");
 

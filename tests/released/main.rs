@@ -10,3 +10,4 @@
 mod data;
 mod level_8;
 mod level_9;
+mod rows;

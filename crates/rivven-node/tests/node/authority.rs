@@ -84,7 +84,7 @@ fn copy(from: &Path, to: &Path) {
 async fn a_change_without_the_cluster_is_made_up_for_and_other_directories_are_refused() {
     let mut fixture = Fixture::start().await;
     let backup = fixture.path("backup");
-    prints(fixture.command("snapshot save").arg(&backup));
+    prints(fixture.command("backup save --only keys").arg(&backup));
     copy(&fixture.path("tls"), &fixture.path("copy"));
 
     // The authority of another cluster.
@@ -242,7 +242,7 @@ async fn https_clients_that_follow_the_list_are_served_in_every_step_of_two_chan
 
 /// A backup from before the change counts until the operator deletes the earlier authority.
 fn check_backup(fixture: &Fixture, backup: &Path) {
-    let mut verify = program(["snapshot", "verify"]);
+    let mut verify = program(["backup", "verify"]);
     let verify = verify.arg(backup).arg("--ca").arg(fixture.path("tls"));
     let report = prints(verify);
     assert!(report.contains("origin    proven, but"), "{report}");

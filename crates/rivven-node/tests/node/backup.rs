@@ -86,7 +86,7 @@ async fn create_topic(harness: &Harness) {
 
 fn save(node: &NodeProcess, file: &Path, more: &[&str]) -> Output {
     let spec = node.spec();
-    let mut command = program(["snapshot", "save"]);
+    let mut command = program(["backup", "save", "--only", "keys"]);
     command
         .arg(file)
         .args(more)
@@ -112,7 +112,7 @@ struct Restore {
 
 impl Restore {
     fn command(&self, file: &Path, data: &Path) -> Command {
-        let mut command = program(["snapshot", "restore"]);
+        let mut command = program(["backup", "restore"]);
         command
             .arg(file)
             .args(["--any-signer", "--config"])
@@ -241,7 +241,7 @@ async fn saved(harness: &mut Harness, file: &Path, old: &str) {
             .success()
     );
     assert_eq!(names(files), ["cluster.backup", "other.backup"]);
-    assert!(prints(program(["snapshot", "verify"]).arg(&other)).contains("all checked"));
+    assert!(prints(program(["backup", "verify"]).arg(&other)).contains("all checked"));
     // A request without the admin token is refused.
     let anonymous = AdminClient::new(harness.node(1).unwrap().spec().admin);
     assert_eq!(
@@ -312,13 +312,13 @@ fn refusals(restore: &Restore, file: &Path, home: &Path) {
     let damaged = file.with_extension("damaged");
     fs::write(&damaged, &bytes[..bytes.len() - 1]).unwrap();
     assert_eq!(
-        fails(program(["snapshot", "verify"]).arg(&damaged)),
+        fails(program(["backup", "verify"]).arg(&damaged)),
         "backup-damaged"
     );
     assert_eq!(restore.code(&damaged, &data), "backup-damaged");
     fs::remove_file(&damaged).unwrap();
-    assert_eq!(restore.code(&damaged, &data), "backup-unreadable");
-    // Restore with the certificates of the backed-up cluster.
+    assert_eq!(restore.code(&damaged, &data), "archive-unusable");
+    // The certificates of the backed-up cluster restore it in place.
     let own = Restore {
         certs: fs::read_to_string(&restore.spec.config)
             .unwrap()
@@ -331,7 +331,7 @@ fn refusals(restore: &Restore, file: &Path, home: &Path) {
             .unwrap(),
         spec: restore.spec.clone(),
     };
-    assert_eq!(own.code(file, &data), "restore-same-cluster");
+    assert!(prints(own.command(file, &data).arg("--plan")).contains("nothing was changed"));
     assert_eq!(restore.code(file, &restore.spec.data_dir), "data-dir-not-empty");
     assert_eq!(names(home), Vec::<String>::new());
 }

@@ -42,7 +42,7 @@ async fn a_backup_goes_through_pipes_into_a_volume() {
     for value in ["overwritten", "present"] {
         harness.client(1).unwrap().put("key", value.into()).await.unwrap();
     }
-    let saved = ask("snapshot save - -o json").output().unwrap();
+    let saved = ask("backup save - --only keys -o json").output().unwrap();
     assert!(saved.status.success() && !dir.path().join("-").exists());
     assert!(
         String::from_utf8_lossy(&saved.stdout).contains("overwritten"),
@@ -50,7 +50,7 @@ async fn a_backup_goes_through_pipes_into_a_volume() {
     );
     #[cfg(target_os = "linux")]
     fails(
-        ask("snapshot save -").stdout(File::create("/dev/full").unwrap()),
+        ask("backup save - --only keys").stdout(File::create("/dev/full").unwrap()),
         1,
         "file-not-written",
     );
@@ -66,22 +66,18 @@ fn restore_from_pipes(dir: &Path, config: &Path, backup: &[u8]) {
             .stdin(File::open(dir.join("input")).unwrap());
         command
     };
-    assert!(prints(&mut with_input("snapshot verify -", backup)).contains("all checked"));
-    let report = prints(&mut with_input("snapshot verify - -o json", backup));
+    assert!(prints(&mut with_input("backup verify -", backup)).contains("all checked"));
+    let report = prints(&mut with_input("backup verify - -o json", backup));
     let member = &serde_json::from_str::<serde_json::Value>(&report).unwrap()["members"][0];
     assert!(member["instance"].is_array(), "{report}");
     assert_eq!(member["instance_id"].as_str().map(str::len), Some(36), "{report}");
     let gzip = [&[0x1f, 0x8b, 8, 0], backup].concat();
-    let said = fails(
-        &mut with_input("snapshot verify -", &gzip),
-        1,
-        "backup-compressed",
-    );
-    snapshot("snapshot-verify-compressed", &said);
+    let said = fails(&mut with_input("backup verify -", &gzip), 1, "backup-compressed");
+    snapshot("backup-verify-compressed", &said);
     prints(&mut with_input("cert init --nodes 1 --out certs", b""));
     let restore = |target: &str, input: &[u8]| {
         let mut command = with_input(
-            "snapshot restore - --any-signer --tls-dir certs/node-1 --data-dir",
+            "backup restore - --any-signer --tls-dir certs/node-1 --data-dir",
             input,
         );
         command.arg(target).arg("--config").arg(config);
@@ -182,12 +178,12 @@ async fn one_command_lets_intact_partitions_be_led_after_a_restore() {
         "topic create orders --partitions 4 --replication-factor 2",
     ));
     all_are_led(&before).await;
-    prints(&mut run("old", "snapshot save backup"));
+    prints(&mut run("old", "backup save backup --only keys"));
     for (node, _) in nodes {
         node.shutdown().await;
     }
 
-    let restore = "snapshot restore backup --any-signer --tls-dir new/node-1 --data-dir new/data-1 --config";
+    let restore = "backup restore backup --any-signer --tls-dir new/node-1 --data-dir new/data-1 --config";
     prints(run("new", restore).arg(config));
     let nodes = embedded(&harness, &harness.dir().join("new"), &after).await;
     elect(|words| run("new", words), &after).await;

@@ -202,7 +202,7 @@ async fn a_semicolon_in_a_name_stays_in_the_cause() {
         check("kv txn NAME", "bad-operation"),
         check("kv import NAME", "bad-import"),
         check("context use NAME", "unknown-context"),
-        check("snapshot verify NAME", "backup-unreadable"),
+        check("backup verify NAME", "archive-unusable"),
     ];
     prints(&mut command("kv put NAME 1"));
     errors.push(check("kv put NAME 2 --if-absent", "key-changed"));

@@ -12,6 +12,7 @@ mod admission;
 mod audit;
 mod authority;
 mod backup;
+mod backup_files;
 mod bad_input;
 mod commands;
 mod debug;

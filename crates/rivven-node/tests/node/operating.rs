@@ -58,7 +58,7 @@ fn the_commands_of_the_pages_by_task_work_in_order() {
     assert!(shown.contains("nothing was changed"), "{shown}");
     run("upgrade.md", &["feature list"]);
     run("monitor.md", &["/metrics"]);
-    let shown = run("audit.md", &["settings set", "snapshot save"]);
+    let shown = run("audit.md", &["settings set", "backup save"]);
     for entry in [
         r#""who":"operator/ann""#,
         r#""action":"key.put","object":"greeting""#,
@@ -90,13 +90,13 @@ fn the_commands_of_the_pages_on_backups_work_in_order() {
     for text in ["billing reads: soup", "greeting: hello"] {
         assert!(shown.contains(text), "{text}: {shown}");
     }
-    let shown = run("back-up-keys.md", &["snapshot save", "snapshot verify"]);
+    let shown = run("back-up-keys.md", &["backup save", "backup verify"]);
     assert!(shown.contains("origin    proven"), "{shown}");
     let shown = run("data-directory.md", &["rivven-node check"]);
     assert!(shown.contains("the node can be started"), "{shown}");
-    let shown = run("back-up-records.md", &["records save", "records restore"]);
+    let shown = run("back-up-records.md", &["backup save", "backup restore"]);
     assert!(shown.contains("restored: pizza soup"), "{shown}");
-    let shown = run("recover.md", &["snapshot restore"]);
+    let shown = run("recover.md", &["backup restore"]);
     assert!(
         shown.contains("NEW cluster") && shown.contains("hello"),
         "{shown}"

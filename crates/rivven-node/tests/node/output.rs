@@ -121,7 +121,7 @@ async fn text_of_users_adds_no_line_and_no_escape_sequence() {
         "cert revoke --client eyes --reason TEXT",
         "cert list",
         "token revoke TEXT",
-        "snapshot save TEXT",
+        "backup save TEXT --only keys",
     ];
     let mut faults = Vec::new();
     let mut check = |mut command: std::process::Command| {

@@ -102,5 +102,5 @@ async fn events_names_and_paths_pass_nginx() {
     };
     run("topic create orders --partitions 1 --replication-factor 1");
     assert!(run("topic list").contains("orders"));
-    run("snapshot save backup");
+    run("backup save backup --only keys");
 }

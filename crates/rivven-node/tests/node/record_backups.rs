@@ -1,4 +1,4 @@
-//! `rivven-node records`, and scheduled backups of records.
+//! `rivven-node backup` with records alone, and scheduled backups of records.
 
 #[expect(dead_code, reason = "its `main`")]
 #[path = "../../../../tests/examples/sales.rs"]
@@ -102,27 +102,25 @@ async fn a_restored_topic_has_the_offsets_times_and_groups_of_the_saved_one() {
     site.run("topic trim orders --partition 0 --before 5");
     site.run("topic trim orders --partition 1 --before latest");
     let early = site.read("orders");
-    site.run("records save saved");
+    site.run("backup save saved --only records");
     let between_ms = unix_ms();
     site.produce("orders", 40..50);
     assert!(
-        site.run("records save saved orders")
-            .contains("backup 2 in saved (new records: 10,")
+        site.run("backup save saved orders")
+            .contains("saved 1 topic (copied records: 10,")
     );
-    site.run("records verify saved");
-    let error = fails(&mut site.command("records list ."), 1, "backup-not-found");
-    snapshot("records-list-of-parent", &error);
+    site.run("backup verify saved");
+    assert!(site.run("backup list saved").contains("backup 2: "));
+    fails(&mut site.command("backup list ."), 1, "backup-not-found");
     let (plan, _) = said(
-        site.command("records restore saved --as copy --plan")
+        site.command("backup restore saved --as copy --plan")
             .output()
             .unwrap(),
     );
     assert!(plan.contains("older than 7d would expire"), "{plan}");
 
-    for words in ["records restore saved", "records restore saved --fill"] {
-        fails(&mut site.command(words), 1, "topic-exists");
-    }
-    site.run("records restore saved --as copy --groups");
+    fails(&mut site.command("backup restore saved"), 1, "topic-exists");
+    site.run("backup restore saved --as copy --groups");
     assert_eq!(site.read("copy"), site.read("orders"));
     assert_eq!(site.read("copy --group billing").len(), 10);
     let settings = site.run("topic list copy");
@@ -131,7 +129,7 @@ async fn a_restored_topic_has_the_offsets_times_and_groups_of_the_saved_one() {
         "{settings}"
     );
 
-    site.run(&format!("records restore saved --as early --until @{between_ms}"));
+    site.run(&format!("backup restore saved --as early --until @{between_ms}"));
     assert_eq!(site.read("early"), early);
     // Also the partition without records continues at its offset.
     site.produce("early", 40..50);
@@ -144,7 +142,7 @@ async fn damage_is_named_and_accepted_losses_stay_visible() {
     let site = Site::start(Shell::prepare(1)).await;
     site.0.app("produce orders -p 0", b"kept\n");
     site.0.app("produce orders -p 0", b"lost\n");
-    site.run("records save saved");
+    site.run("backup save saved --only records");
     let file = fs::read_dir(site.path("saved/batches"))
         .unwrap()
         .next()
@@ -154,22 +152,22 @@ async fn damage_is_named_and_accepted_losses_stay_visible() {
     let bytes = fs::read(&file).unwrap();
     fs::write(&file, &bytes[..bytes.len() - 1]).unwrap();
     for words in [
-        "records verify saved",
-        "records restore saved --as copy --unsigned",
+        "backup verify saved",
+        "backup restore saved --as copy --any-signer",
     ] {
         let error = fails(&mut site.command(words), 1, "backup-damaged");
         assert!(error.contains("offsets 1 to 1 of orders/0"), "{error}");
     }
     assert!(!site.run("topic list").contains("copy"));
 
-    site.run("records restore saved --as copy --accept-loss --unsigned");
+    site.run("backup restore saved --as copy --accept-loss --any-signer");
     site.0.app("produce copy -p 0", b"later\n");
-    let (saved, exit) = said(site.command("records save second copy").output().unwrap());
+    let (saved, exit) = said(site.command("backup save second copy").output().unwrap());
     assert!(
         exit == Some(0) && saved.contains("had lost 1 of these"),
         "{saved}"
     );
-    site.run("records restore second --as again");
+    site.run("backup restore second --as again");
     assert_eq!(site.run("consume again -p 0 --count 1"), "kept\n");
     fails(
         &mut site.command("consume again -p 0 --from 1 --exit"),
@@ -184,7 +182,7 @@ async fn a_backup_with_records_that_the_cluster_has_lost_is_kept() {
     let mut site = Site::start(Shell::prepare(1)).await;
     site.produce("orders", 0..10);
     let lost = site.read("orders");
-    site.run("records save saved --keep 1");
+    site.run("backup save saved --only records --keep 1");
     let node = site.0.0.node_mut(1).unwrap();
     node.terminate(LIMIT).await.unwrap();
     let config = ClusterConfig::from_yaml_file(&node.spec().config).unwrap();
@@ -198,19 +196,15 @@ async fn a_backup_with_records_that_the_cluster_has_lost_is_kept() {
         Ok(())
     })
     .await;
-    site.run("records save saved --keep 1");
-    let error = fails(
-        &mut site.command("records restore saved --fill"),
-        1,
-        "backup-not-found",
-    );
+    site.run("backup save saved --only records --keep 1");
+    let error = fails(&mut site.command("backup restore saved"), 1, "backup-not-found");
     snapshot("records-restore-of-lost-records", &error);
     site.produce("orders", 10..40);
     assert!(
-        site.run("records save saved --keep 1")
-            .contains("new records: 30,")
+        site.run("backup save saved --only records --keep 1")
+            .contains("copied records: 30,")
     );
-    site.run("records restore saved --backup 1 --as lost");
+    site.run("backup restore saved --backup 1 --as lost");
     assert_eq!(site.read("lost"), lost);
 }
 
@@ -225,7 +219,11 @@ async fn records_from_before_and_after_an_old_disk_are_not_joined() {
         .records
         .dir
         .unwrap();
-    let error = fails(site.command("records save").arg(&data), 1, "archive-unusable");
+    let error = fails(
+        site.command("backup save --only records").arg(&data),
+        1,
+        "archive-unusable",
+    );
     snapshot("records-save-into-node", &error);
     let data = data.parent().unwrap();
     for is_set_back in [false, true] {
@@ -241,9 +239,9 @@ async fn records_from_before_and_after_an_old_disk_are_not_joined() {
         site.0.0.wait_ready(&[1], LIMIT).await.unwrap();
         site.0
             .app("produce orders -p 0", format!("{is_set_back}\n").as_bytes());
-        site.run("records save saved");
+        site.run("backup save saved --only records");
     }
-    site.run("records restore saved --as copy");
+    site.run("backup restore saved --as copy");
     assert_eq!(site.run("consume copy --exit"), "true\n");
 }
 
@@ -257,10 +255,10 @@ async fn a_cut_stream_serves_no_client_and_is_continued_under_new_leaders() {
     site.0.app("produce large -K :", lines.concat().as_bytes());
     site.run("topic trim large --before -150");
     let expected = site.read("large");
-    let whole = site.command("records save - large").output().unwrap().stdout;
+    let whole = site.command("backup save - large").output().unwrap().stdout;
     let restore = |site: &Site, bytes: &[u8]| {
         fs::write(site.path("stream"), bytes).unwrap();
-        let mut command = site.command("records restore - --as copy --timeout 30s");
+        let mut command = site.command("backup restore - --as copy --timeout 30s");
         command.stdin(File::open(site.path("stream")).unwrap());
         command
     };
@@ -333,17 +331,13 @@ async fn scheduled_backups_bring_back_keys_records_and_positions_after_all_disks
     site.run("cert init --nodes 1,2,3 --out tls");
     site.run("cert issue --ca tls --operator ann");
     let config = site.0.0.node(1).unwrap().spec().config.display().to_string();
-    let restore = format!("snapshot restore {keys} --config {config}");
-    for words in [restore.clone(), format!("{restore} --unsigned")] {
-        fails(&mut site.command(&words), 2, "backup-authority-unusable");
-    }
+    let restore = format!("backup restore {keys} --config {config}");
+    fails(&mut site.command(&restore), 2, "backup-authority-unusable");
     site.run(&format!("{restore} --ca old-tls"));
     site.0.0.start_all().unwrap();
     site.0.0.wait_ready(&[1, 2, 3], LIMIT).await.unwrap();
-    let restore = format!("records restore {records} --fill --timeout 30s");
-    for words in [restore.clone(), format!("{restore} --unsigned")] {
-        fails(&mut site.command(&words), 1, "backup-not-authentic");
-    }
+    let restore = format!("backup restore {records} --timeout 30s");
+    fails(&mut site.command(&restore), 1, "backup-not-authentic");
     site.run(&format!("{restore} --ca old-tls"));
 
     assert_eq!([site.read("orders"), site.read("paid")], expected);
@@ -409,9 +403,9 @@ async fn a_restored_state_counts_each_restored_record_once() {
     let running = start_sales(&site).await;
     site.0.app("produce orders -K :", b"north:1\nnorth:10\n");
     count_sales(&site, 2).await;
-    site.run("snapshot save cluster.backup");
+    site.run("backup save cluster.backup --only keys");
     site.0.app("produce orders -K :", b"north:100\n");
-    site.run("records save saved");
+    site.run("backup save saved --only records");
     running.0.shutdown().await;
     drop(running);
 
@@ -421,10 +415,10 @@ async fn a_restored_state_counts_each_restored_record_once() {
     site.run("cert issue --ca tls --operator ann");
     let config = site.0.0.node(1).unwrap().spec().config.display().to_string();
     site.run(&format!(
-        "snapshot restore cluster.backup --ca old-tls --config {config}"
+        "backup restore cluster.backup --ca old-tls --config {config}"
     ));
     let (node, _admin) = start_sales(&site).await;
-    site.run("records restore saved --fill --ca old-tls --timeout 30s");
+    site.run("backup restore saved --ca old-tls --timeout 30s");
 
     let total = |sales, cents| Reply::Total(Total { sales, cents });
     assert_eq!(count_sales(&site, 3).await, [total(2, 11), total(3, 111)]);

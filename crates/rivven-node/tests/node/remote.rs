@@ -100,7 +100,7 @@ pub(crate) async fn an_operator_administers_the_cluster_from_another_machine(lap
         assert!(text.contains(part), "{words}: {text}");
     }
     let backup = laptop.home.path().join("backup");
-    let saved = prints(laptop.command("snapshot save").arg(&backup));
+    let saved = prints(laptop.command("backup save --only keys").arg(&backup));
     assert!(saved.contains("all checked"), "{saved}");
     for holder in ["operator-me", "operator-eyes"] {
         assert!(prints(&mut laptop.as_holder(holder, "node list")).contains("active"));
@@ -140,7 +140,7 @@ const MISTAKES: &str = "
     client-app          | status                         | 1 | role-not-allowed
     client-app          | topic create t --partitions 1  | 1 | role-not-allowed
     operator-eyes       | topic create t --partitions 1  | 1 | role-not-allowed
-    operator-eyes       | snapshot save stolen           | 1 | role-not-allowed
+    operator-eyes       | backup save stolen --only keys | 1 | role-not-allowed
     operator-eyes       | kv put a 1                     | 1 | key-not-granted
     node-1              | status                         | 2 | not-a-client
     nowhere             | status                         | 2 | identity-missing

@@ -135,7 +135,12 @@ async fn a_service_has_rows_findings_a_part_of_the_backup_a_hand_over_and_an_end
     assert_eq!(judged.unwrap()["nodes"], serde_json::json!([2]));
 
     let file = dir.join("backup");
-    let text = ask(&nodes[1], dir, &["snapshot", "save", file.to_str().unwrap()]).await;
+    let text = ask(
+        &nodes[1],
+        dir,
+        &["backup", "save", "--only=keys", file.to_str().unwrap()],
+    )
+    .await;
     assert!(text.contains("service   outbox, 5 bytes"), "{text}");
     let target = Rig::new(1);
     offline::restore(target.config(1), &file, RestoreMode::NewCluster(Signer::Any))
@@ -145,7 +150,13 @@ async fn a_service_has_rows_findings_a_part_of_the_backup_a_hand_over_and_an_end
     assert_eq!(fs::read_to_string(restored).unwrap(), "a\nb\nc");
 
     let reduced = dir.join("reduced");
-    let words = ["snapshot", "save", reduced.to_str().unwrap(), "--without-states"];
+    let words = [
+        "backup",
+        "save",
+        "--only=keys",
+        reduced.to_str().unwrap(),
+        "--without-states",
+    ];
     let text = ask(&nodes[1], dir, &words).await;
     assert!(
         text.contains("outbox, 5 bytes") && text.contains("rivven-state is MISSING"),

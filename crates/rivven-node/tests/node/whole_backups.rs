@@ -148,12 +148,12 @@ async fn a_mistake_that_was_backed_up_leads_to_the_backup_before() {
     prints(&mut site.with_input("kv import - --expect 1", &export));
     assert_eq!(site.run("kv get shop/open"), "yes");
 
-    let stream = site.command("records save - copy").output().unwrap().stdout;
+    let stream = site.command("backup save - copy").output().unwrap().stdout;
     fs::write(site.path("stream"), stream).unwrap();
-    site.run("records verify stream --ca tls");
+    site.run("backup verify stream --ca tls");
     site.run("cert init --nodes 1 --out foreign");
     fails(
-        &mut site.command("records verify stream --ca foreign"),
+        &mut site.command("backup verify stream --ca foreign"),
         1,
         "backup-not-authentic",
     );
@@ -507,8 +507,8 @@ async fn no_command_saves_below_the_mount_point_of_an_absent_volume() {
     for words in [
         "backup save volume",
         "backup save volume/monday --every 1d",
-        "records save volume/records",
-        "snapshot save volume/keys",
+        "backup save volume/records --only records",
+        "backup save volume/keys --only keys",
     ] {
         let error = fails(&mut site.command(words), 1, "backup-volume-absent");
         assert!(error.contains(&key), "{error}");
@@ -532,7 +532,7 @@ async fn a_restore_accepts_no_backup_without_a_signature_of_the_callers_authorit
     fs::write(manifest, format!("rivven-records 1\n{checksum:08x}\n{json}")).unwrap();
     let restore = "backup restore saved orders --as copy";
     fails(&mut site.command(restore), 1, "backup-not-signed");
-    site.run(&format!("{restore} --unsigned"));
+    site.run(&format!("{restore} --any-signer"));
 
     site.run("cert init --nodes 1 --out foreign");
     site.run("cert issue --ca foreign --operator bob");

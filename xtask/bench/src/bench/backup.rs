@@ -1,4 +1,4 @@
-//! `cargo xtask bench backup`: `rivven-node records` on three nodes, beside `produce` and `consume`.
+//! `cargo xtask bench backup`: `rivven-node backup` on three nodes, beside `produce` and `consume`.
 
 use std::{
     fs::{self, File},
@@ -75,7 +75,12 @@ async fn measure(binary: &Path, megabytes: u32, partitions: u32, report: &mut Re
     let consume = run(&mut site.command("consume orders --exit --timeout 60s"))
         .await?
         .rate(first);
-    let save = async || run(site.command("records save --timeout 60s").arg(&saved)).await;
+    let save = async || {
+        run(site
+            .command("backup save --only records --timeout 60s")
+            .arg(&saved))
+        .await
+    };
     add("save 90 %", first, save().await?, &[("consume", consume)]);
     site.produce(first..records).await?;
     add(
@@ -87,7 +92,7 @@ async fn measure(binary: &Path, megabytes: u32, partitions: u32, report: &mut Re
     add(
         "verify",
         records,
-        run(site.command("records verify").arg(&saved)).await?,
+        run(site.command("backup verify").arg(&saved)).await?,
         &[],
     );
     let expected = site.digest(records)?;
@@ -95,7 +100,7 @@ async fn measure(binary: &Path, megabytes: u32, partitions: u32, report: &mut Re
 
     let site = Site::start(binary).await?;
     let restore = run(site
-        .command("records restore --any-signer --timeout 60s")
+        .command("backup restore --any-signer --timeout 60s")
         .arg(&saved))
     .await?;
     add("restore", records, restore, &[("produce", produce)]);

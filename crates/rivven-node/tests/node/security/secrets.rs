@@ -90,10 +90,10 @@ impl Fixture {
                 ready(&thief).await;
                 let backup = self.files.path().join("forged");
                 let token = Credential::Token(token_path(&thief.spec().data_dir));
-                let save = format!("snapshot save {}", backup.display());
+                let save = format!("backup save {} --only keys", backup.display());
                 assert_eq!(refusal(&mut token.command(&thief, &save)), None);
                 let verified = prints(
-                    program(["snapshot", "verify"])
+                    program(["backup", "verify"])
                         .arg(&backup)
                         .arg("--ca")
                         .arg(self.tls()),

@@ -34,6 +34,8 @@ const CLOCK_TIME: Duration = Duration::from_millis(1_100);
 
 pub(super) struct Site {
     binary: PathBuf,
+    /// Command for a directory of records: `records` up to release 0.1.5, and else `backup`.
+    pub(super) for_records: &'static str,
     nodes: BTreeMap<u64, Child>,
     dir: TempDir,
     /// Further variables of the nodes.
@@ -73,8 +75,14 @@ pub(super) fn until<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Re
 impl Site {
     /// Needs network and mount namespaces of its own.
     pub(super) fn new(binary: &Path) -> Result<Self> {
+        let has_records = Command::new(binary)
+            .args(["records", "--help"])
+            .output()?
+            .status
+            .success();
         let site = Self {
             binary: binary.to_owned(),
+            for_records: if has_records { "records" } else { "backup" },
             nodes: BTreeMap::new(),
             dir: tempfile::tempdir()?,
             variables: Vec::new(),

@@ -55,9 +55,17 @@ fn on_volume(site: &Site) -> Result<BTreeMap<String, BTreeSet<Version>>> {
     let Ok(dir) = records_dir(site) else {
         return Ok(found);
     };
-    let listed = site.json(&format!("records list {dir}"))?;
-    let backups = listed["backups"].as_array().into_iter().flatten();
-    for topic in backups.flat_map(|backup| backup["topics"].as_array().into_iter().flatten()) {
+    let listed = site.json(&format!("{} list {dir}", site.for_records))?;
+    let series = listed.pointer("/series/0").unwrap_or(&listed);
+    let backups = series["backups"].as_array().context("no backups")?;
+    ensure!(
+        backups.iter().all(|backup| backup["damage"].is_null()),
+        "{listed}"
+    );
+    for topic in backups
+        .iter()
+        .flat_map(|backup| backup["topics"].as_array().into_iter().flatten())
+    {
         let version = Version {
             id: topic["taken_ms"].to_string(),
             records: topic["records"].as_u64().context("no count")?,

@@ -102,8 +102,11 @@ pub(super) fn run(site: Site, seed: u64, only: Option<Event>) -> Result<String> 
     while only.is_none() && year.week < WEEKS {
         year.quiet_week()?;
     }
-    year.site
-        .run(&format!("records verify {}", records_dir(&year.site)?))?;
+    year.site.run(&format!(
+        "{} verify {}",
+        year.site.for_records,
+        records_dir(&year.site)?
+    ))?;
     year.check_first_founding()?;
     let writer = if year.has_schedule { "schedule" } else { "job" };
     Ok(format!(
@@ -375,7 +378,11 @@ impl Year {
             })?;
         }
         self.back_up(&ALL)?;
-        let restore = format!("records restore {} orders --as back", records_dir(&self.site)?);
+        let restore = format!(
+            "{} restore {} orders --as back",
+            self.site.for_records,
+            records_dir(&self.site)?
+        );
         let first = self.site.try_with(&restore, "")?;
         if !first.has_succeeded {
             let number = first.advised("--backup").with_context(|| first.all())?;

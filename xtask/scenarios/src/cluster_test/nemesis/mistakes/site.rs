@@ -405,7 +405,7 @@ impl Site for Hosts {
         let saved = self
             .ask(
                 node,
-                &format!("rivven-node snapshot save {}{stale}", file.display()),
+                &format!("rivven-node backup save {} --only keys{stale}", file.display()),
             )
             .await?;
         let last = Entry {
@@ -420,7 +420,7 @@ impl Site for Hosts {
         let file = backup.file.display();
         let authority = backup.authority.display();
         let config = self.processes.harness.node(node)?.spec().config.display();
-        let restore = format!("rivven-node snapshot restore {file} --ca {authority} --config {config}");
+        let restore = format!("rivven-node backup restore {file} --ca {authority} --config {config}");
         self.shell.run(None, &restore).await.map(drop)
     }
 

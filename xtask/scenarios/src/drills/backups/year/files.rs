@@ -32,7 +32,7 @@ impl Year {
             site.kill(1)?;
             site.start()?;
             until("the first backup", || {
-                site.run(&format!("records list {}", records_dir(site)?))
+                site.run(&format!("{} list {}", site.for_records, records_dir(site)?))
             })?;
         } else {
             site.run(&Self::job())?;

@@ -36,8 +36,10 @@ impl Year {
 
         self.site.run(&format!("topic delete {TOPIC} --yes"))?;
         let dir = records_dir(&self.site)?;
-        self.site
-            .run(&format!("records restore {dir} {TOPIC} --until @{until_ms}"))?;
+        self.site.run(&format!(
+            "{} restore {dir} {TOPIC} --until @{until_ms}",
+            self.site.for_records
+        ))?;
         let count = self.site.count(TOPIC)?;
         ensure!(count == RESTORED, "{count} of {RESTORED} records are back");
 
