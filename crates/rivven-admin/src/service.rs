@@ -134,8 +134,8 @@ impl AdminService {
         server::serve(listener, Arc::new(self), ConnectionPolicy::ADMIN, stop).await;
     }
 
-    /// [`Self::serve`] for a `listener` that other machines reach: accepts TLS only, with the certificate of the node.
-    /// Requests need an operator certificate or the admin token, except those to the health endpoints.
+    /// [`Self::serve`] for a `listener` that other machines reach: they must use TLS, and plain HTTP is accepted only
+    /// over loopback. Requests need a certificate or a token, except those to the health endpoints.
     pub async fn serve_tls(self, listener: TcpListener, stop: impl Future<Output = ()>) {
         server::serve(listener, Arc::new(self), ConnectionPolicy::ADMIN_TLS, stop).await;
     }

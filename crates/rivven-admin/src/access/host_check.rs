@@ -12,7 +12,7 @@ use crate::{error::ApiError, server::Connection};
 ///
 /// A page in the operator's browser can point its own name at 127.0.0.1 and read the answers of this server (DNS
 /// rebinding), but it cannot choose the `Host` header of its requests. Requests over QUIC need no `Host`. A caller with a
-/// client certificate, or at an address that speaks only TLS, has checked the certificate of this node.
+/// client certificate, or with TLS at an address for other machines, has checked the certificate of this node.
 ///
 /// A host in the request target takes precedence over the header (RFC 9112, section 3.2.2).
 pub(crate) fn names_unknown_host<B>(request: &Request<B>, allowed: &[String]) -> Result<bool, ApiError> {
@@ -46,7 +46,9 @@ pub(crate) fn names_unknown_host<B>(request: &Request<B>, allowed: &[String]) ->
     let is_unknown = target
         .or(stated.as_ref())
         .is_some_and(|host| !is_allowed_host(host, allowed));
-    Ok(is_unknown && !connection.is_some_and(Connection::needs_credential))
+    let has_checked_node =
+        |connection: &Connection| connection.needs_credential() && connection.is_encrypted();
+    Ok(is_unknown && !connection.is_some_and(has_checked_node))
 }
 
 pub(crate) fn host_not_allowed() -> ApiError {

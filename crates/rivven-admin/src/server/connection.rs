@@ -94,6 +94,7 @@ struct Inner {
     peer: Option<TlsPeer>,
     /// True if every request needs a credential, except those to the health endpoints.
     needs_credential: bool,
+    is_encrypted: bool,
     permit: FairPermit,
     holders: FairLimit<String>,
     watchers: FairLimit<String>,
@@ -112,6 +113,7 @@ impl Connection {
             remote,
             peer: None,
             needs_credential: false,
+            is_encrypted: false,
             permit: permit.unwrap(),
             holders: limits.holders,
             watchers: limits.watchers,
@@ -147,6 +149,11 @@ impl Connection {
         self.0.needs_credential
     }
 
+    /// Whether the client has begun the connection with TLS.
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.0.is_encrypted
+    }
+
     /// Records that the client has proven to be `holder`, so that strangers cannot take the place of the connection.
     pub(crate) fn authenticated(&self, holder: &str) {
         let Inner {
@@ -178,7 +185,9 @@ impl Incoming {
         let client = Inner {
             remote,
             peer: None,
+            // Also over loopback, because a proxy on this machine may pass strangers on.
             needs_credential: self.policy.encryption == Encryption::Required,
+            is_encrypted: false,
             permit,
             holders: limits.holders.clone(),
             watchers: limits.watchers.clone(),
@@ -233,6 +242,7 @@ impl Incoming {
                 Err(error) => return limits.refused(self.remote, "tls", &error.to_string()),
             };
             stream = accepted.stream;
+            client.is_encrypted = true;
             match accepted.client {
                 TlsClientState::Anonymous => {}
                 TlsClientState::Authenticated { peer, refused: ended } => {
@@ -240,7 +250,7 @@ impl Incoming {
                 }
                 TlsClientState::Refused(cause) => refusal = Some(certificate_refused(cause)),
             }
-        } else if encryption == Encryption::Required {
+        } else if encryption == Encryption::Required && !self.remote.ip().to_canonical().is_loopback() {
             refusal = Some(tls_required());
         }
         let open = Connection::new(client);
@@ -315,7 +325,7 @@ fn refuse(accepted: Accepted, refusal: ApiError) -> BoxFuture<'static, ()> {
 fn tls_required() -> ApiError {
     ApiError::new(
         codes::TLS_REQUIRED,
-        "this address speaks TLS only, because other machines can reach it",
+        "this address accepts plain HTTP only over loopback",
         "use https:// with the cluster's ca.pem, as docs/operating/admin-api.md shows",
     )
     .with(CONNECTION, HeaderValue::from_static("close"))

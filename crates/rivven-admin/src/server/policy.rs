@@ -20,7 +20,7 @@ pub(crate) enum Encryption {
     None,
     /// Plain HTTP, or TLS if the client begins with it.
     Optional,
-    /// TLS only. Requests need a certificate or a token, except for the health endpoints.
+    /// TLS only, except over loopback. Requests need a certificate or a token, except for the health endpoints.
     Required,
 }
 

@@ -66,12 +66,36 @@ async fn idle_connections_do_not_exclude_others() {
 }
 
 #[tokio::test]
-async fn plain_http_is_refused_where_tls_is_required() {
-    let mut servers = JoinSet::new();
-    let address = start(ConnectionPolicy::ADMIN_TLS, &mut servers).await;
-    let answer = ask(address).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 400"), "{answer}");
-    assert!(answer.contains("use https://"), "{answer}");
+async fn plain_http_is_accepted_only_over_loopback_where_tls_is_required() {
+    let listener = bind_health(([127, 0, 0, 1], 0).into()).await.unwrap();
+    let (_stopping, stopped) = watch::channel(false);
+    for (source, status, text) in [
+        ("127.0.0.1:1", 200, "ok"),
+        ("[::1]:1", 200, "ok"),
+        ("[::ffff:127.0.0.1]:1", 200, "ok"),
+        ("192.0.2.1:1", 400, "use https://"),
+        ("[::ffff:192.0.2.1]:1", 400, "use https://"),
+    ] {
+        // The connection is one over loopback, and the server is told that it comes from `source`.
+        let serving = async {
+            let incoming = Incoming {
+                stream: listener.accept().await.unwrap().0,
+                remote: source.parse().unwrap(),
+                policy: ConnectionPolicy::ADMIN_TLS,
+                stopped: stopped.clone(),
+            };
+            let limits = Limits::new();
+            let entry = limits.enter(incoming.remote).unwrap();
+            incoming.serve(Arc::new(Ok200), entry, limits).await;
+        };
+        let (answer, ()) = tokio::join!(ask(listener.local_addr().unwrap()), serving);
+        let answer = answer.unwrap();
+        assert!(
+            answer.starts_with(&format!("HTTP/1.1 {status}")),
+            "{source}: {answer}"
+        );
+        assert!(answer.contains(text), "{source}: {answer}");
+    }
 }
 
 /// Size of an answer that exceeds all buffers, in bytes.

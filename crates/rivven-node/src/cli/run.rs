@@ -5,6 +5,7 @@ pub(crate) mod dev;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod glibc;
 pub(crate) mod log;
+mod loopback;
 #[cfg(unix)]
 mod open_files;
 mod reload;
@@ -16,7 +17,10 @@ use rivven_admin::{
     AdminOptions, AdminService, AdminToken, HealthService, MetricsRecorder, Startup, bind_health,
 };
 use rivven_cluster::{AnonymousAccess, Cluster, ClusterConfig};
-use rivven_transport::{Lifecycle, TaskGroup, identity::dns_name};
+use rivven_transport::{
+    Lifecycle, TaskGroup,
+    identity::{CLUSTER_DNS_NAME, dns_name},
+};
 use rivven_types::codes;
 use tokio::{
     net::TcpListener,
@@ -101,6 +105,7 @@ async fn serve(node: Prepared, mut stop: Stop, reload: Reload, own: &Lifecycle) 
     let needs_tls = !config.admin.address.ip().is_loopback() && !config.admin.insecure;
     let admin = bind_health(config.admin.address).await?;
     let health = bind_health(config.admin.health_address).await?;
+    let local_admin = loopback::bind_beside(&admin).await;
     let addresses = (address(&admin), address(&health));
     let data_dir = config.data_dir.clone().unwrap_or_default();
     let token_file = std::path::absolute(token_path(&data_dir))?;
@@ -117,11 +122,14 @@ async fn serve(node: Prepared, mut stop: Stop, reload: Reload, own: &Lifecycle) 
         let _ = stopped.wait_for(|stopped| *stopped).await;
     };
     let servers = TaskGroup::current().supervised_by(own);
-    let until = until_stopped(stopped.clone());
-    if needs_tls {
-        servers.spawn_loop("admin-port", startup.clone().serve_admin_tls(admin, until));
-    } else {
-        servers.spawn_loop("admin-port", startup.clone().serve_admin(admin, until));
+    for (name, listener) in [("admin-port", Some(admin)), ("local-admin-port", local_admin)] {
+        let Some(listener) = listener else { continue };
+        let until = until_stopped(stopped.clone());
+        if needs_tls {
+            servers.spawn_loop(name, startup.clone().serve_admin_tls(listener, until));
+        } else {
+            servers.spawn_loop(name, startup.clone().serve_admin(listener, until));
+        }
     }
     servers.spawn_loop(
         "health-port",
@@ -140,7 +148,7 @@ async fn serve(node: Prepared, mut stop: Stop, reload: Reload, own: &Lifecycle) 
             .advertise_address
             .iter()
             .map(|addr| addr.host().to_owned())
-            .chain([dns_name(config.node_id)])
+            .chain([dns_name(config.node_id), CLUSTER_DNS_NAME.to_owned()])
             .collect(),
         metrics: metrics.clone(),
     };

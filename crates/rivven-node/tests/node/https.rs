@@ -3,11 +3,11 @@
 use std::{net::SocketAddr, path::Path, process::Command, time::Duration};
 
 use rivven_admin::internal::ops;
-use rivven_cluster::ClientConfig;
+use rivven_cluster::{AnonymousAccess, ClientConfig};
 use rivven_node::{client::AdminClient, harness::Harness};
 use tokio::time::{Instant, timeout};
 
-use crate::support::{LIMIT, curl, fails, options, prints, program, snapshot, until};
+use crate::support::{LIMIT, curl, fails, options, prints, program, until};
 
 /// Node whose admin API other machines reach, and certificates of operators and a client.
 async fn open_node() -> (Harness, SocketAddr) {
@@ -16,6 +16,7 @@ async fn open_node() -> (Harness, SocketAddr) {
     let open = harness.configure(1, |config| {
         port = config.admin.address.port();
         config.admin.address = SocketAddr::from(([0, 0, 0, 0], port));
+        config.admin.anonymous = AnonymousAccess::Read;
         Ok(())
     });
     open.unwrap();
@@ -34,12 +35,24 @@ async fn open_node() -> (Harness, SocketAddr) {
 }
 
 #[tokio::test]
-async fn an_address_that_speaks_only_tls_serves_every_host_name() {
-    let (harness, _) = open_node().await;
+async fn an_address_for_other_machines_serves_every_host_name_over_tls() {
+    let (harness, address) = open_node().await;
     for (path, expected) in [("/metrics", "# TYPE"), ("/v1/status", "token-missing")] {
         let mut request = curl(harness.node(1).unwrap(), path, &harness.dir().join("tls/ca.pem"));
         let answer = prints(request.args(["--header", "Host: balancer.example"]));
         assert!(answer.contains(expected), "{answer}");
+    }
+
+    // Over loopback it serves plain HTTP too, but no data without a credential, and no other host name.
+    for (host, path, expected) in [
+        ("localhost", "/", "<html"),
+        ("localhost", "/v1/status", "token-missing"),
+        ("balancer.example", "/metrics", "host-not-allowed"),
+    ] {
+        let mut request = Command::new("curl");
+        request.args(["--silent", "--noproxy", "*", "--header", &format!("Host: {host}")]);
+        let answer = prints(request.arg(format!("http://{address}{path}")));
+        assert!(answer.contains(expected), "{host}{path}: {answer}");
     }
 }
 
@@ -65,8 +78,9 @@ async fn other_machines_use_tls_and_a_certificate() {
         "settings set moves-in-flight 32",
         Some(&ann),
     ));
-    let refused = fails(&mut ask("", "status", None), 1, "tls-required");
-    snapshot("tls-required", &refused);
+    // Commands on the node's machine need no certificate.
+    prints(&mut ask("", "status", None));
+    prints(&mut ask("", "settings set moves-in-flight 31", None));
     fails(&mut ask("https://", "status", Some(&app)), 1, "role-not-allowed");
     fails(&mut ask("https://", "status", None), 2, "no-certificate");
     fails(&mut ask("http://", "status", Some(&ann)), 2, "no-certificate");
