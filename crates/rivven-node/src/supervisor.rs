@@ -36,6 +36,13 @@ impl Supervisor {
         self.alive(cluster);
     }
 
+    /// The node waits for another one before it can start. The manager must go on, since it may be about to start that
+    /// node.
+    pub(crate) fn waits(&mut self, status: &str) {
+        self.send("READY=1");
+        self.beat(status.to_owned());
+    }
+
     /// The liveness checks have passed: postpones the watchdog, and reports the state of the node if it has changed.
     pub(crate) fn alive(&mut self, cluster: &Cluster) {
         if self.socket.is_some() {

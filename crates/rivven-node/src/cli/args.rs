@@ -244,8 +244,8 @@ async fn finish<T>(
 /// Settings of a node. Flags override the environment, which overrides the configuration file.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct RunArgs {
-    /// Configuration file (YAML).
-    #[arg(long, value_name = "FILE", required_unless_present = "dev")]
+    /// Configuration file (YAML). Default: the one that `init` or `join` has written on this host.
+    #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Id of this node, as in its certificate.
     #[arg(long, value_name = "ID")]

@@ -13,8 +13,9 @@ use rivven_cluster::NodeId;
 use rivven_transport::{
     KeyKind,
     identity::{
-        AccessChange, AccessRole, CA_KEY_FILE, CERT_FILE, Issued, KEY_FILE, KeyGrant, KeyGrants, SanTemplate,
-        Subject, issue_with_access, node_dir_name, subject_dir_name, write_cluster_with,
+        AccessChange, AccessRole, CA_KEY_FILE, CERT_FILE, HostName, Issued, KEY_FILE, KeyGrant, KeyGrants,
+        MAX_HOSTS, SanTemplate, Subject, issue_for_hosts, issue_with_access, node_dir_name, subject_dir_name,
+        write_cluster_with,
     },
 };
 use rivven_types::codes;
@@ -35,13 +36,17 @@ use super::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertCommand {
-    /// Create a new cluster: its certificate authority, and a certificate and keys for each node.
+    /// Create a new cluster whose authority stays offline: that authority, and a certificate and keys for each node.
     ///
     /// Each node's directory also gets a permit, with which these nodes found one cluster within a week.
     Init {
         /// Ids of the nodes, separated by commas.
         #[arg(long, value_delimiter = ',', required = true, value_name = "ID,…", value_parser = trimmed::<NodeId>)]
         nodes: Vec<NodeId>,
+        /// DNS name or IP address of each node's host, in the order of --nodes. HTTPS clients can then verify the
+        /// nodes by these names.
+        #[arg(long, value_delimiter = ',', value_name = "HOST,…", value_parser = trimmed::<HostName>)]
+        hosts: Vec<HostName>,
         /// Output directory. Existing files are not overwritten.
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
@@ -50,18 +55,22 @@ pub(crate) enum CertCommand {
         #[arg(long, value_name = "URI", default_value_t)]
         name_template: SanTemplate,
         /// Kind of the private keys of the certificate authority and of the nodes.
-        #[arg(long, value_enum, default_value_t = Key::Ed25519)]
+        #[arg(long, value_enum, default_value_t = Key::P256)]
         key: Key,
     },
     /// Issue a certificate for a node, client or operator, or renew an existing one.
     ///
     /// A new holder also gets a private key. A renewal keeps the holder's private key.
     Issue {
-        /// Directory that `cert init` wrote, with ca.pem and ca.key.
+        /// Directory of the authority, with ca.pem and ca.key: /etc/rivven/ca after `init`, or that of `cert init`.
         #[arg(long, value_name = "DIR")]
         ca: PathBuf,
         #[command(flatten)]
         holder: HolderArgs,
+        /// DNS name or IP address of a node's host, for HTTPS clients. Can be repeated. By default, a node keeps its
+        /// earlier hosts.
+        #[arg(long = "host", value_name = "HOST", value_parser = trimmed::<HostName>, conflicts_with_all = ["client", "operator"])]
+        hosts: Vec<HostName>,
         /// Role of an operator or client: client, viewer, manager or admin. `token create --help` explains the roles.
         ///
         /// By default, a holder keeps its earlier role. A new operator gets the role admin, and a new client the role
@@ -110,24 +119,16 @@ pub(crate) enum CertCommand {
         #[command(flatten)]
         ask: ChangeArgs,
     },
-    /// Request a join token from a running node. With that token, one new node can get its certificate, once.
+    /// Request a join token from a running node. With it, `rivven-node join` sets up one node, once.
     JoinToken(JoinTokenArgs),
-    /// Use a join token to get this node's certificate and the other files of its TLS directory.
-    Join {
-        /// Join token, or `-` to read it from standard input.
-        token: String,
-        /// Output directory. It must not contain a certificate yet.
-        #[arg(long, value_name = "DIR")]
-        out: PathBuf,
-    },
 }
 
 /// Kind of a private key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Key {
-    /// Ed25519.
+    /// Ed25519, which browsers do not accept.
     Ed25519,
-    /// ECDSA over P-256, for programs that do not support Ed25519.
+    /// ECDSA over P-256.
     P256,
 }
 
@@ -144,13 +145,15 @@ pub(crate) fn run(command: CertCommand, out: &mut Output) -> Result<(), Failure>
     match command {
         CertCommand::Init {
             nodes,
+            hosts,
             out: dir,
             name_template,
             key,
-        } => init(&nodes, &dir, (&name_template, key.into()), out),
+        } => init(&nodes, &hosts, &dir, (&name_template, key.into()), out),
         CertCommand::Issue {
             ca,
             holder,
+            hosts,
             role,
             read,
             write,
@@ -158,7 +161,7 @@ pub(crate) fn run(command: CertCommand, out: &mut Output) -> Result<(), Failure>
         } => {
             let holder = holder.subject();
             let access = access(role, (read, write))?;
-            issue(&ca, holder, (access, &name_template), out)
+            issue(&ca, holder, &hosts, (access, &name_template), out)
         }
         CertCommand::Renew(args) => renew::run(args, out),
         CertCommand::RotateCa(args) => rotate::run(&args, out),
@@ -166,18 +169,29 @@ pub(crate) fn run(command: CertCommand, out: &mut Output) -> Result<(), Failure>
         CertCommand::Revoke(args) => revoke::revoke(args, out),
         CertCommand::Unrevoke { id, ask, .. } => revoke::unrevoke(id, &ask, out),
         CertCommand::JoinToken(args) => join::token(&args, out),
-        CertCommand::Join { token, out: dir } => join::run(&token, &dir, out),
     }
 }
 
 /// Creates the certificates and keys of a new cluster below `dir`.
 fn init(
     nodes: &[NodeId],
+    hosts: &[HostName],
     dir: &Path,
     (template, kind): (&SanTemplate, KeyKind),
     out: &mut Output,
 ) -> Result<(), Failure> {
+    if !hosts.is_empty() && hosts.len() != nodes.len() {
+        let cause = format!(
+            "--nodes has {} entries, and --hosts has {}",
+            nodes.len(),
+            hosts.len()
+        );
+        return Err(Failure::new(codes::WRONG_USAGE, cause).with_remedy("name one host for each node"));
+    }
     let cluster = write_cluster_with(dir, nodes, template, kind)?;
+    for (node, host) in nodes.iter().zip(hosts) {
+        issue_for_hosts(dir, *node, template, std::slice::from_ref(host))?;
+    }
     let tls_dir = |node: &NodeId| dir.join(node_dir_name(*node)).display().to_string();
     let listed = nodes
         .iter()
@@ -225,6 +239,7 @@ fn access(
 fn issue(
     ca: &Path,
     holder: Option<Subject>,
+    hosts: &[HostName],
     (access, template): (AccessChange, &SanTemplate),
     out: &mut Output,
 ) -> Result<(), Failure> {
@@ -233,7 +248,14 @@ fn issue(
             .with_remedy("give --node, --client or --operator")
     })?;
     let dir = ca.join(subject_dir_name(&holder));
-    let issued = issue_with_access(ca, &holder, template, access)?;
+    if hosts.len() > MAX_HOSTS {
+        let cause = format!("a certificate names at most {MAX_HOSTS} hosts");
+        return Err(Failure::new(codes::WRONG_USAGE, cause).with_remedy("give --host less often"));
+    }
+    let issued = match holder {
+        Subject::Node(node) => issue_for_hosts(ca, node, template, hosts)?,
+        _ => issue_with_access(ca, &holder, template, access)?,
+    };
     out.fields(serde_json::json!({
         "holder": format!("{}/{}", holder.role(), holder.id()),
         "tls_dir": dir.to_string_lossy(),

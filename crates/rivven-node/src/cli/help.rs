@@ -8,7 +8,10 @@ use super::name;
 
 /// Commands by task, in the order of the help. A command that is not listed appears under "More".
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Run nodes", &["run", "config", "cert", "found", "demo"]),
+    (
+        "Run nodes",
+        &["init", "join", "run", "config", "cert", "found", "demo"],
+    ),
     (
         "See how the cluster is",
         &["status", "doctor", "debug", "explain"],
@@ -40,7 +43,18 @@ const MORE: &str = "More";
 
 /// Examples by command.
 pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
-    ("run", &["run --config node1.yaml", "run --dev --records"]),
+    (
+        "init",
+        &[
+            "init --host node1 --nodes 3",
+            "init --host 10.0.0.1 --set backup.dir=/mnt/backups",
+        ],
+    ),
+    (
+        "join",
+        &["join --host node2", "join --host node2 --token-file token"],
+    ),
+    ("run", &["run", "run --config node1.yaml", "run --dev --records"]),
     (
         "produce",
         &[
@@ -112,8 +126,13 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
     ),
     ("token list", &["token list"]),
     ("token revoke", &["token revoke grafana"]),
-    ("cert join-token", &["cert join-token --node 4 --ttl 30m"]),
-    ("cert join", &["cert join - --out tls"]),
+    (
+        "cert join-token",
+        &[
+            "cert join-token --node 4 --ttl 30m",
+            "cert join-token --node 3 --replace",
+        ],
+    ),
     (
         "status",
         &[

@@ -10,6 +10,7 @@ mod demo;
 mod explain;
 mod failure;
 mod help;
+mod home;
 mod kv;
 mod name;
 mod output;
@@ -17,6 +18,7 @@ mod partitions;
 mod paths;
 mod run;
 mod runtime;
+mod setup;
 mod status;
 mod store;
 mod streams;
@@ -65,6 +67,10 @@ use self::{
         topic::{self, TopicCommand},
     },
     run::config,
+    setup::{
+        init::{self, InitArgs},
+        join::{self, JoinArgs},
+    },
     status::{
         StatusArgs,
         debug::{self, DebugArgs},
@@ -102,6 +108,8 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    Init(InitArgs),
+    Join(JoinArgs),
     /// Run one node until SIGTERM or Ctrl-C.
     Run(RunArgs),
     Found(FoundArgs),
@@ -317,6 +325,8 @@ fn run_command(command: Command, setup: Setup<'_>, out: &mut Output) -> Result<(
         out.print_data();
     }
     match command {
+        Command::Init(args) => init::run(&args, out),
+        Command::Join(args) => join::run(&args, out),
         Command::Run(args) => run::run(&args, setup, out),
         Command::Found(args) => found::run(&args, out),
         Command::Demo { keep } => demo::run(keep, out),

@@ -2,6 +2,7 @@
 
 pub(crate) mod config;
 pub(crate) mod dev;
+mod first_certificate;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod glibc;
 pub(crate) mod log;
@@ -88,6 +89,11 @@ pub(crate) fn run(args: &RunArgs, setup: Setup<'_>, out: &mut Output) -> Result<
         let app = App::build(&config, sections.clone(), setup)?;
         if args.end_with_stdin {
             stop.watch_stdin()?;
+        }
+        tokio::select! {
+            biased;
+            obtained = Box::pin(first_certificate::obtain(&config)) => obtained?,
+            _ = stop.requested() => return Ok(()),
         }
         #[cfg(unix)]
         open_files::raise_limit();

@@ -10,7 +10,7 @@ use std::{
 };
 
 use clap::Args;
-use rivven_cluster::{ClientConfig, PeerAddr};
+use rivven_cluster::{ClientConfig, ClusterConfig, PeerAddr};
 use rivven_transport::{Carrier, TlsClient, identity::SanTemplate};
 use rivven_types::codes;
 
@@ -18,6 +18,7 @@ use crate::{
     cli::{
         context::Contexts,
         failure::Failure,
+        home,
         output::{joined, printable},
         typed::trimmed,
     },
@@ -221,7 +222,8 @@ impl ServerArgs {
     }
 
     /// Connection for a command that needs a certificate. If nothing names a cluster, it leads to the node that runs
-    /// with `--dev` on this machine, which must answer within `timeout`.
+    /// with `--dev` on this machine, which must answer within `timeout`, or else to the node that `init` or `join`
+    /// has set up here.
     ///
     /// That node is found as by the commands that use HTTP: the node at [`LOCAL_ADMIN`] names its token file. The
     /// certificate is beside that file, in the directory that `dev_dir` returns. A node without `--dev` issues none.
@@ -237,14 +239,18 @@ impl ServerArgs {
         let token_file = local.token_file().await.ok().flatten();
         let data_dir = token_file.as_deref().and_then(Path::parent);
         self.tls_dir = data_dir.map(dev_dir).filter(|dir| dir.is_dir());
-        self.config()?.ok_or_else(|| {
+        if let Some(config) = self.config()? {
+            return Ok(config);
+        }
+        let installed = home::installed().map(|node| as_operator_on_host(&node));
+        installed.unwrap_or_else(|| {
             let cause = format!(
                 "no certificate is named, and no node that this user has started with --dev is ready at \
                  {LOCAL_ADMIN}"
             );
             let remedy = "name the directory that `rivven-node cert issue --client NAME` wrote with --tls-dir, or \
                           save it with `rivven-node context set`";
-            Failure::new(codes::NO_CERTIFICATE, cause).with_remedy(remedy)
+            Err(Failure::new(codes::NO_CERTIFICATE, cause).with_remedy(remedy))
         })
     }
 
@@ -292,6 +298,27 @@ impl ServerArgs {
         };
         Ok(Some(stated).filter(|stated| !stated.servers.is_empty() || stated.tls_dir.is_some()))
     }
+}
+
+/// Connection to the node of this host that has the effective settings `node`, with that node's own certificate.
+fn as_operator_on_host(node: &ClusterConfig) -> Result<ClientConfig, Failure> {
+    let mut address = node.bind_address;
+    if address.ip().is_unspecified() {
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    let mut config = ClientConfig::new(
+        node.tls_dir.clone().unwrap_or_default(),
+        [PeerAddr::from(address)],
+    );
+    config.name_template = node.tls.name_template.parse().unwrap_or_default();
+    config.tls_provider.clone_from(&node.tls_provider);
+    let identity = config.identity().map_err(|error| {
+        let remedy = "run the command as root or as the node's user once the node has started, or name a certificate \
+                      with --tls-dir";
+        Failure::of(&error).with_remedy(remedy)
+    })?;
+    let operator = identity.on_host().unwrap_or(identity);
+    Ok(config.with_identity(operator))
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use self::{
 use crate::{
     cli::{
         args::ChangeArgs,
+        data_dir::owner,
         failure::Failure,
         output::{Output, joined},
         runtime::block_on,
@@ -33,7 +34,7 @@ use crate::{
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RotateArgs {
-    /// Directory that `cert init` wrote, with ca.pem, ca.key and a directory for each certificate holder.
+    /// Directory of the authority, with ca.pem and ca.key: /etc/rivven/ca after `init`, or that of `cert init`.
     ///
     /// Use the same copy of this directory for all steps, because it holds the key of the new authority.
     #[arg(long, value_name = "DIR")]
@@ -70,7 +71,7 @@ fn without_cluster(rotation: &mut Rotation, failure: &Failure, out: &mut Output)
         RotationStage::Begun => {
             rotation.begin()?;
             rotation.issue(|_| false)?;
-            rotation.switch_key()?;
+            switch_key(rotation)?;
         }
         RotationStage::Issued | RotationStage::Finished => rotation.finish()?,
     }
@@ -184,7 +185,7 @@ impl Cluster {
             let members: Vec<_> = members.filter(|waiting| waiting.is_member).collect();
             refuse(rotation, &members, force, out)?;
         }
-        rotation.switch_key()?;
+        switch_key(rotation)?;
         // Issuers on this machine use the new key at once.
         self.update(rotation, false).await
     }
@@ -269,6 +270,12 @@ impl Cluster {
         let waiting: Vec<_> = waiting.filter(|waiting| waiting.before <= step).collect();
         refuse(rotation, &waiting, force, out)
     }
+}
+
+/// Puts the new key in place. An issuer on this machine must be able to read it, even if root has created it.
+fn switch_key(rotation: &mut Rotation) -> Result<(), Failure> {
+    owner::give_content(rotation.dir())?;
+    Ok(rotation.switch_key()?)
 }
 
 fn holders(waiting: &[Waiting]) -> String {

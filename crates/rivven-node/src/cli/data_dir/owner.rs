@@ -5,10 +5,10 @@ mod unix;
 
 cfg_select! {
     unix => {
-        pub(crate) use self::unix::{Handover, become_owner};
+        pub(crate) use self::unix::{Handover, give_content, give_to_user, become_owner};
     }
     _ => {
-        pub(crate) use self::other::{Handover, become_owner};
+        pub(crate) use self::other::{Handover, give_content, give_to_user, become_owner};
     }
 }
 
@@ -28,6 +28,14 @@ mod other {
 
     pub(crate) const fn become_owner(_data_dir: &Path) -> Result<Option<()>, Failure> {
         Ok(None)
+    }
+
+    pub(crate) const fn give_to_user(_dir: &Path, _name: &str) -> Result<bool, Failure> {
+        Ok(true)
+    }
+
+    pub(crate) const fn give_content(_dir: &Path) -> Result<(), Failure> {
+        Ok(())
     }
 
     pub(crate) struct Handover;

@@ -7,7 +7,7 @@ use rivven_types::codes;
 
 use crate::{
     app::{App, Setup},
-    cli::{args::RunArgs, failure::Failure, output::Output, runtime::block_on},
+    cli::{args::RunArgs, failure::Failure, home, output::Output, runtime::block_on},
 };
 
 /// Prefix of the environment variables that may be settings. In those, `__` follows the name of the section.
@@ -23,7 +23,8 @@ pub(crate) fn load(args: &RunArgs) -> Result<ClusterConfig, Failure> {
 pub(super) fn load_with_sections(args: &RunArgs) -> Result<(ClusterConfig, Sections), Failure> {
     let (mut config, mut sections) = match &args.config {
         Some(file) => Sections::split_file(file)?,
-        None => (super::dev::config(), Sections::default()),
+        None if args.dev => (super::dev::config(), Sections::default()),
+        None => Sections::split_file(home::config_file()?.as_path())?,
     };
     let variables = environment()?;
     config.apply_env(variables.iter().map(|(name, value)| (name, value)))?;

@@ -92,6 +92,35 @@ pub(crate) fn become_owner(data_dir: &Path) -> Result<Option<RootFiles>, Failure
     })
 }
 
+/// Gives `dir` and its content to the user `name`, if root runs the command. Returns whether that user exists.
+pub(crate) fn give_to_user(dir: &Path, name: &str) -> Result<bool, Failure> {
+    let Ok(Some(user)) = User::from_name(name) else {
+        return Ok(false);
+    };
+    let owner = Owner {
+        user: user.uid.as_raw(),
+        group: user.gid.as_raw(),
+    };
+    if geteuid().is_root() {
+        give(CWD, dir, owner).map_err(|error| not_given(dir, owner, &error))?;
+    }
+    give_content(dir).map(|()| true)
+}
+
+/// Gives the files of root in `dir` to the owner of `dir`, if root runs the command.
+pub(crate) fn give_content(dir: &Path) -> Result<(), Failure> {
+    let Some(owner) = Owner::of(dir).filter(|_| geteuid().is_root()) else {
+        return Ok(());
+    };
+    let given = entries(dir).iter().try_for_each(|path| give(CWD, path, owner));
+    given.map_err(|error| not_given(dir, owner, &error))
+}
+
+fn not_given(dir: &Path, owner: Owner, error: &io::Error) -> Failure {
+    let cause = format!("cannot give the files in {} to {owner}: {error}", dir.display());
+    Failure::new(codes::FILE_NOT_WRITTEN, cause).with_remedy("do that with `chown -R`")
+}
+
 /// Files of a node that root may have written, also in an earlier command that was interrupted. Given to their owner on
 /// drop.
 #[derive(Debug)]
