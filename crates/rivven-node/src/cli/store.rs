@@ -119,7 +119,7 @@ pub(super) fn run(command: StoreCommand, out: &mut Output) -> Result<(), Failure
                 out.line("the running node fetches the damaged records from other replicas, or `status` names them");
             }
             out.fields(json!({ "former": former }));
-            out.line(format_args!("the former files are in {}", shown(former)));
+            out.line(format_args!("the former files are in {}", shown(&former)));
             Ok(())
         }
         StoreCommand::Trim(args) => trim(&args, out),
