@@ -108,6 +108,8 @@ pub struct MemberBody {
     pub state: String,
     /// Gossip address.
     pub address: String,
+    /// Host and port of the member's HTTP API; `null` if other machines cannot reach it, or for release 0.1.5.
+    pub api_address: Option<String>,
     /// Id of the member's data directory.
     pub instance_id: String,
     /// Number of starts with that data directory.
@@ -397,6 +399,9 @@ pub struct ChangedBody {
     /// Lease that removes a key that was put with `ttl_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<u64>,
+    /// Number of keys that a deletion of one key has deleted: 0 or 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deleted: Option<u32>,
     /// Consequence of a topic's new number of replicas that the caller should know.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notice: Option<String>,

@@ -44,6 +44,7 @@ pub(crate) mod workers;
 use std::{
     ops::Deref,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use hyper::HeaderMap;
@@ -100,6 +101,9 @@ pub(crate) struct Call {
     pub(crate) headers: Arc<HeaderMap>,
     /// See [`Rules::follows`].
     pub(crate) follows: bool,
+    /// Time limit of each call that the handler makes: the parameter `timeout_ms`, or its default.
+    pub(crate) timeout: Duration,
+    pub(crate) has_default_timeout: bool,
     /// Revisions at which a key may be changed.
     pub(crate) revisions: Revisions,
     pub(crate) record: Record,
@@ -114,9 +118,10 @@ impl Deref for Call {
 }
 
 impl Call {
-    /// Keys, used with the rights and the quota of the sender.
+    /// Keys, used with the rights, the quota and the time limit of the sender.
     pub(crate) fn kv(&self) -> Kv {
-        self.cluster.kv().on_behalf_of(self.rights.clone())
+        let kv = self.cluster.kv().on_behalf_of(self.rights.clone());
+        kv.with_timeout(self.timeout)
     }
 
     /// Name of the sender. All senders without a credential count as one.

@@ -61,6 +61,11 @@ impl Query {
         Ok(())
     }
 
+    /// Value of a parameter of the query, which stays for the operation to take.
+    pub(crate) fn peek(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(String::as_str)
+    }
+
     fn take(&mut self, name: &str) -> Option<String> {
         match self.argument.take_if(|(in_path, _)| *in_path == name) {
             Some((_, value)) => Some(value),

@@ -3,12 +3,13 @@
 mod openapi;
 pub(crate) mod reference;
 pub(crate) mod routes;
+pub(crate) mod time_limit;
 
 use std::borrow::Cow;
 
 use hyper::{HeaderMap, Method, Uri};
 
-use self::routes::routes;
+use self::{routes::routes, time_limit::TimeLimit};
 use crate::{
     access::permission::Permission,
     error::ApiError,
@@ -28,6 +29,7 @@ const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 pub(crate) struct Found {
     pub(crate) route: &'static Route,
     pub(crate) rules: Rules,
+    pub(crate) limit: TimeLimit,
     pub(crate) run: Run,
 }
 
@@ -45,6 +47,7 @@ pub(crate) fn find(method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<Fo
         query.add_argument(name, argument)?;
     }
     let follows = route.offers_events() && watch::is_requested(headers);
+    let limit = TimeLimit::of(route, &mut query, follows)?;
     if follows {
         // Pages and long polls are ways to ask for the JSON answer.
         query.finish()?;
@@ -52,7 +55,12 @@ pub(crate) fn find(method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<Fo
     let mut rules = Rules::new(route.permission, follows);
     let run = (route.prepare)(&mut query, &mut rules)?;
     query.finish()?;
-    Ok(Found { route, rules, run })
+    Ok(Found {
+        route,
+        rules,
+        limit,
+        run,
+    })
 }
 
 /// Permission that the operation of a request declares. Its parameters may select another one.

@@ -317,10 +317,12 @@ where
         answer = api.access.check_again(token, needs).and(answer);
     }
     // Further requests on the connection of a watch would escape the limits of other connections.
+    let has_credential = sender.principal.is_some();
+    let is_watch = waiting.is_some_and(|connection| !(has_credential && connection.end_watch(&caller)));
     let close = HeaderValue::from_static("close");
-    let mut response = answer.map_err(|error| match waiting {
-        Some(_) => error.with(CONNECTION, close.clone()),
-        None => error,
+    let mut response = answer.map_err(|error| match is_watch {
+        true => error.with(CONNECTION, close.clone()),
+        false => error,
     })?;
     if varies {
         response
@@ -330,8 +332,8 @@ where
     if is_charged {
         response = charged(&api.cluster, caller.clone(), response);
     }
-    if let Some(connection) = connection.filter(|_| waits || has_type(&response, EVENT_STREAM)) {
-        if !waits {
+    if let Some(connection) = connection.filter(|_| is_watch || has_type(&response, EVENT_STREAM)) {
+        if !is_watch {
             connection.watches(caller);
         }
         response.headers_mut().insert(CONNECTION, close);
@@ -386,7 +388,12 @@ fn until(ended: impl Future<Output = ()> + Send + 'static, response: Response<Bo
 async fn respond<B>(
     api: &Arc<Api>,
     request: Request<B>,
-    Found { route, rules, run }: Found,
+    Found {
+        route,
+        rules,
+        limit,
+        run,
+    }: Found,
     rights: Rights,
     audited: Option<&mut Audited>,
 ) -> Answer
@@ -404,18 +411,21 @@ where
     };
     let _memory = api
         .admission
-        .take_request(&rights, route.cost, body_len, admitted::deadline())
+        .take_request(&rights, route.cost, body_len, admitted::deadline(limit.timeout()))
         .await?;
     let mut call = Call {
         api: Arc::clone(api),
         rights,
         headers: Arc::new(head.headers),
         follows: rules.follows,
+        timeout: limit.timeout(),
+        has_default_timeout: limit.is_default(),
         revisions: Revisions::any(),
         record: rules.record,
     };
+    let no_quorum = || api.cluster.no_quorum();
     if is_read {
-        return admitted::read(&call, route, &run).await;
+        return limit.enforce(no_quorum, admitted::read(&call, route, &run)).await;
     }
     // The fragment would replace the whole value (RFC 9110, section 14.5).
     if call.headers.contains_key(CONTENT_RANGE) {
@@ -434,7 +444,8 @@ where
     if let Some(audited) = audited {
         audited.take_body(&body, &api.cluster);
     }
-    admitted::write(&call, route.cost, &run, body).await
+    let writing = admitted::write(&call, route.cost, &run, body);
+    limit.enforce(no_quorum, writing).await
 }
 
 /// Reads the whole body, within the limits of size and time.

@@ -9,7 +9,9 @@ pub(crate) enum Permission {
     Open,
     /// Read metrics.
     Metrics,
-    /// See the cluster: status, health, members, topics, settings, certificates and names of tokens.
+    /// Have any role: list the members, to which a client can turn.
+    AnyRole,
+    /// See the cluster: status, health, topics, settings, certificates and names of tokens.
     View,
     /// Read keys.
     ReadKeys,
@@ -37,7 +39,7 @@ impl Permission {
     /// Lowest role that has the permission.
     pub(crate) const fn role(self) -> AccessRole {
         match self {
-            Self::Open | Self::Metrics | Self::View => AccessRole::Viewer,
+            Self::Open | Self::Metrics | Self::AnyRole | Self::View => AccessRole::Viewer,
             Self::ReadKeys | Self::ChangeKeys | Self::Sessions => AccessRole::Client,
             Self::Manage => AccessRole::Manager,
             Self::Administer => AccessRole::Admin,
@@ -47,7 +49,7 @@ impl Permission {
     /// Whether `access` includes the permission. `keys` is the prefix of the keys that the request uses.
     pub(crate) fn is_in(self, access: &Access, keys: &str) -> bool {
         match self {
-            Self::Open => true,
+            Self::Open | Self::AnyRole => true,
             Self::Metrics | Self::View => access.role() != AccessRole::Client,
             Self::ReadKeys => access.allows_keys(keys, false),
             Self::ChangeKeys => access.allows_keys(keys, true),
@@ -67,6 +69,7 @@ mod tests {
         for (permission, expected) in [
             (Permission::Open, "client viewer manager admin"),
             (Permission::Metrics, "viewer manager admin"),
+            (Permission::AnyRole, "client viewer manager admin"),
             (Permission::View, "viewer manager admin"),
             (Permission::ReadKeys, "client admin"),
             (Permission::ChangeKeys, "client admin"),

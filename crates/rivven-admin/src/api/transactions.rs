@@ -22,7 +22,7 @@ pub struct TxnBody {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TxnCompareBody {
-    /// The key.
+    /// The key, or the prefix for `prefix_count`.
     pub key: String,
     /// Relation of the key's property to the given one. Default: equal.
     pub is: Option<TxnRelation>,
@@ -38,6 +38,10 @@ pub struct TxnCompareBody {
     pub mod_revision: Option<u64>,
     /// Revision at which the key was created. For the key of a lock, it is the fencing token.
     pub create_revision: Option<u64>,
+    /// Id of the key's lease; 0 if it has none.
+    pub lease: Option<u64>,
+    /// Number of keys that begin with `key`.
+    pub prefix_count: Option<u32>,
 }
 
 /// Relation of a key's property to a given one.
@@ -66,7 +70,8 @@ pub struct TxnOperationBody {
     pub get: Option<TxnGetBody>,
 }
 
-/// Write of a key, with exactly one of `value` and `value_base64`, and at most one of `lease` and `ttl_ms`.
+/// Write of a key, with exactly one of `value` and `value_base64`, and at most one of `lease`, `ttl_ms` and
+/// `keep_lease`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TxnPutBody {
@@ -80,6 +85,8 @@ pub struct TxnPutBody {
     pub lease: Option<u64>,
     /// Time in milliseconds after which the key is removed.
     pub ttl_ms: Option<u64>,
+    /// Whether the key keeps the lease or the expiry that it has.
+    pub keep_lease: Option<bool>,
 }
 
 /// Deletion, with exactly one of `key` and `prefix`.

@@ -82,13 +82,13 @@ async fn debug_info(_: Debug, call: Call) -> Result<DebugInfo, ApiError> {
 }
 
 operation! {
-    /// List the members according to gossip.
+    /// List the members according to gossip, with the addresses of their APIs.
     Members {
         /// Page, in order of ids.
         paging: Paging<NodeId>,
     }
     GET "/v1/members" -> MembersBody;
-    tag: Nodes, needs: View, cost: CORE_READ;
+    tag: Nodes, needs: AnyRole, cost: CORE_READ;
     respond: members
 }
 
@@ -108,6 +108,7 @@ fn member_body(member: Member) -> MemberBody {
         node_id: member.node_id,
         state: member.state.to_owned(),
         address: member.address,
+        api_address: member.api_address,
         instance_id: member.instance_id,
         boot_epoch: member.boot_epoch,
         incarnation: member.incarnation,

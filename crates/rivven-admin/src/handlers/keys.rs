@@ -13,13 +13,13 @@ use rivven_cluster::{
 };
 use rivven_types::{ErrorClass, codes};
 
-use super::{Call, Rules, key_json, listing, operation::operation};
+use super::{Call, Rules, key_json, listing, operation::operation, partitions::changed};
 use crate::{
     api::{APPLIED_INDEX_HEADER, ChangedBody, ListingBody, REVISION_HEADER, SessionBody, schema::Raw},
     conditions::{Revisions, not_met, tag},
-    error::{Answer, ApiError, BYTES, json, plain},
+    error::{Answer, ApiError, BYTES, ok, plain},
     pieces::Writer,
-    query::{bad_parameter, field::parameters, time_limit},
+    query::{bad_parameter, field::parameters},
 };
 
 /// Default number of keys in a listing.
@@ -27,9 +27,7 @@ pub(super) const DEFAULT_LIST: u16 = 100;
 /// Maximum number of keys in a listing.
 pub(super) const MAX_LIST: u16 = 1_000;
 /// Maximum size of the keys and values in one listing: 4 MiB. A listing always has at least one entry.
-const MAX_LIST_BYTES: usize = 4 << 20;
-/// Default time limit of a write.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const MAX_LIST_BYTES: usize = 4 << 20;
 /// Default time after which an unused session expires.
 const DEFAULT_SESSION_TTL_MS: u64 = 60_000;
 
@@ -101,6 +99,8 @@ operation! {
         prefix: Option<String>,
         /// Last key of the previous page.
         start_after: Option<String>,
+        /// Leave the values empty.
+        keys_only: bool,
         /// Consistency and revision.
         read: ReadOptions,
     }
@@ -111,7 +111,7 @@ operation! {
 
 /// Lists keys with a prefix, up to the requested limit and [`MAX_LIST_BYTES`].
 async fn list(request: Keys, call: Call) -> Answer {
-    let limit = request.limit.unwrap_or(DEFAULT_LIST.into()).min(MAX_LIST.into());
+    let limit = page_size(request.limit);
     let prefix = request.prefix.unwrap_or_default();
     let range = match request.start_after {
         Some(key) => range_after(&prefix, key),
@@ -120,7 +120,10 @@ async fn list(request: Keys, call: Call) -> Answer {
     let consistency = request.read.consistency.unwrap_or(Consistency::Linearizable);
     let revision = request.read.revision;
     let kv = call.kv();
-    let mut found = kv.range(&range, revision, limit, consistency).await?;
+    let mut found = match request.keys_only {
+        true => kv.keys(&range, revision, limit, consistency).await?,
+        false => kv.range(&range, revision, limit, consistency).await?,
+    };
     let mut bytes = 0;
     let too_large = found.entries.iter().position(|(key, entry)| {
         bytes += key.len() + entry.value.len();
@@ -139,6 +142,11 @@ async fn list(request: Keys, call: Call) -> Answer {
     let mut response = listing::send(call.listings.clone(), call.caller(), write).await?;
     tag(&mut response, revision, true);
     Ok(response)
+}
+
+/// Number of entries in a page for the parameter `limit`.
+pub(super) fn page_size(limit: Option<usize>) -> usize {
+    limit.unwrap_or(DEFAULT_LIST.into()).min(MAX_LIST.into())
 }
 
 /// Range of the keys with `prefix` that come after `key`.
@@ -161,9 +169,11 @@ operation! {
         ttl_ms: Option<u64>,
         /// Delete the key when this lease ends.
         lease: Option<u64>,
+        /// Keep the lease or the expiry that the key has.
+        keep_lease: bool,
         /// Answer 412 unless the key is at this revision. With 0, the key must not exist.
         if_revision: Option<u64>,
-        /// Time limit and session.
+        /// Session.
         options: WriteOptions,
         /// New value.
         value: Bytes,
@@ -178,7 +188,7 @@ async fn put(request: PutKey, call: Call) -> Answer {
         kv: request.options.kv(&call),
         key: request.key,
         value: Some(request.value),
-        lifetime: lifetime(request.lease, request.ttl_ms).map_err(bad_parameter)?,
+        lifetime: lifetime(request.lease, request.ttl_ms, request.keep_lease).map_err(bad_parameter)?,
     };
     write
         .run(call.revisions, request.if_revision, &request.options)
@@ -187,16 +197,21 @@ async fn put(request: PutKey, call: Call) -> Answer {
 
 fn check_put(request: &PutKey, rules: &mut Rules) -> Result<(), ApiError> {
     rules.keys.clone_from(&request.key);
-    lifetime(request.lease, request.ttl_ms).map_err(bad_parameter)?;
+    lifetime(request.lease, request.ttl_ms, request.keep_lease).map_err(bad_parameter)?;
     request.options.check()
 }
 
-pub(super) const fn lifetime(lease: Option<u64>, ttl_ms: Option<u64>) -> Result<Lifetime, &'static str> {
-    match (lease, ttl_ms) {
-        (None, None) => Ok(Lifetime::Unlimited),
-        (Some(lease), None) => Ok(Lifetime::Lease(LeaseId(lease))),
-        (None, Some(ttl_ms)) => Ok(Lifetime::Ttl(ttl_ms)),
-        (Some(_), Some(_)) => Err("give only one of `lease` and `ttl_ms`"),
+pub(super) const fn lifetime(
+    lease: Option<u64>,
+    ttl_ms: Option<u64>,
+    keeps_lease: bool,
+) -> Result<Lifetime, &'static str> {
+    match (lease, ttl_ms, keeps_lease) {
+        (None, None, false) => Ok(Lifetime::Unlimited),
+        (Some(lease), None, false) => Ok(Lifetime::Lease(LeaseId(lease))),
+        (None, Some(ttl_ms), false) => Ok(Lifetime::Ttl(ttl_ms)),
+        (None, None, true) => Ok(Lifetime::Keep),
+        _ => Err("give only one of `lease`, `ttl_ms` and `keep_lease`"),
     }
 }
 
@@ -207,7 +222,7 @@ operation! {
         key: String,
         /// Answer 412 unless the key is at this revision. With 0, the key must not exist.
         if_revision: Option<u64>,
-        /// Time limit and session.
+        /// Session.
         options: WriteOptions,
     }
     DELETE "/v1/kv/{*key}" -> ChangedBody;
@@ -235,8 +250,6 @@ fn check_delete(request: &DeleteKey, rules: &mut Rules) -> Result<(), ApiError> 
 parameters! {
     /// Parameters of every write of keys or leases.
     WriteOptions {
-        /// Longest wait for the result. Default: 10,000; at most 60,000.
-        timeout_ms: Option<u64>,
         /// Session in which the write is applied only once.
         session: Option<u64>,
         /// Number of the write in its session.
@@ -258,9 +271,7 @@ impl WriteOptions {
 
     /// Handle for one write with these options.
     pub(super) fn kv(&self, call: &Call) -> Kv {
-        let kv = call
-            .kv()
-            .with_timeout(time_limit(self.timeout_ms, DEFAULT_TIMEOUT));
+        let kv = call.kv();
         match self.session.zip(self.seq) {
             Some((session, seq)) => kv.with_id(SessionId(session), seq),
             None => kv,
@@ -301,9 +312,12 @@ impl KeyWrite {
         match self.value {
             Some(value) => {
                 let written = self.kv.put_for(self.key, value, self.lifetime).await?;
-                changed(written.revision, written.lease, true)
+                written_at(written.revision, written.lease)
             }
-            None => changed(self.kv.delete(self.key).await?, None, false),
+            None => {
+                let removed = self.kv.remove(self.key).await?;
+                deleted_at(removed.revision, removed.existed)
+            }
         }
     }
 
@@ -318,7 +332,8 @@ impl KeyWrite {
                 .kv
                 .swap_for(&*self.key, existing, self.value.clone(), self.lifetime);
             let current = match swap.await? {
-                Swap::Done { revision, lease } => return changed(revision, lease, self.value.is_some()),
+                Swap::Done { revision, lease } if self.value.is_some() => return written_at(revision, lease),
+                Swap::Done { revision, .. } => return deleted_at(revision, existing.is_some()),
                 Swap::Conflict { current } => current.unwrap_or(0),
             };
             candidates.remove(&expected);
@@ -335,7 +350,6 @@ impl KeyWrite {
     async fn unless_at(self, others: BTreeSet<u64>) -> Answer {
         let key = self.key;
         let lifetime = self.lifetime;
-        let is_put = self.value.is_some();
         let differs = |revision| {
             let target = CompareTarget::ModRevision(Comparison::NotEqual, revision);
             KvCompare::new(&key, target)
@@ -351,29 +365,29 @@ impl KeyWrite {
                 "the key does not meet the conditions, and nothing was changed",
             ));
         }
-        let lease = done.results.iter().find_map(|result| match result {
-            KvOpResult::Written { lease, .. } => *lease,
-            _ => None,
-        });
-        changed(done.revision, lease, is_put)
+        match done.results.first() {
+            Some(KvOpResult::Deleted { deleted, .. }) => deleted_at(done.revision, *deleted > 0),
+            Some(KvOpResult::Written { lease, .. }) => written_at(done.revision, *lease),
+            _ => written_at(done.revision, None),
+        }
     }
 }
 
 /// A value is stored as it was sent, so the answer to a put has its entity tag (RFC 9110, section 9.3.4).
-fn changed(revision: u64, lease: Option<LeaseId>, is_put: bool) -> Answer {
-    let lease = lease.map(|lease| lease.0);
-    let mut response = json(
-        StatusCode::OK,
-        &ChangedBody {
-            revision,
-            lease,
-            notice: None,
-        },
-    );
-    if is_put {
-        tag(&mut response, revision, false);
-    }
+fn written_at(revision: u64, lease: Option<LeaseId>) -> Answer {
+    let mut response = ok(&ChangedBody {
+        lease: lease.map(|lease| lease.0),
+        ..changed(revision)
+    })?;
+    tag(&mut response, revision, false);
     Ok(response)
+}
+
+fn deleted_at(revision: u64, existed: bool) -> Answer {
+    ok(&ChangedBody {
+        deleted: Some(existed.into()),
+        ..changed(revision)
+    })
 }
 
 operation! {

@@ -4,23 +4,24 @@
 //! The key of a contender is named after its lease, which the caller renews. A node therefore keeps nothing between
 //! requests, and each of them can be repeated on any node.
 
-use std::{future::pending, time::Duration};
+mod place;
+pub(crate) mod queues;
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use data_encoding::BASE64;
 use rivven_cluster::{
-    Consistency, Kv, KvTxn, WriteError,
-    keys::{
-        CompareTarget, Comparison, KeyRange, KvCompare, KvOp, KvOpResult, KvUpdate, LeaseId, Lifetime,
-        WatchFrom,
-    },
-    locks::ElectionWatch,
-    transport::{FairPermit, admission::WatchMemory},
+    Kv, KvTxn,
+    keys::{KvOp, KvOpResult, LeaseId},
+    locks::{ElectionWatch, LockError},
+    transport::admission::WatchMemory,
 };
-use rivven_cluster_client::kv::{QueueKeys, QueueKind};
+use rivven_cluster_client::kv::{HolderLimit, QueueKeys, QueueKind};
 use rivven_types::codes;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 
+use self::{place::Place, queues::queue_rules};
 use super::{
     Call, Rules,
     long_poll::Wait,
@@ -32,11 +33,12 @@ use crate::{
     api::{ChangedBody, ContenderBody, LockHolderBody},
     error::{Answer, ApiError, ErrorBody, ok},
     pieces::{Pieces, Writer},
-    query::{field::parameters, time_limit},
+    query::{
+        bad_parameter,
+        field::{OptionalBody, parameters},
+        time_limit,
+    },
 };
-
-/// Pause after a failed watch, before the queue is read again.
-const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 parameters! {
     /// Parameters of a request for a lock or a leadership.
@@ -57,20 +59,39 @@ operation! {
         name: String,
         /// Lease and wait of the contender.
         contention: Contention,
+        /// Hold beside any number of other shared holders.
+        shared: bool,
+        /// Hold as one of at most this many holders. Default: 1.
+        count: Option<u32>,
+        /// Value to publish.
+        value: OptionalBody,
     }
     POST "/v1/locks/{*name}" -> ContenderBody;
     tag: Locks, needs: ChangeKeys, cost: CORE_WRITE, audit: "key.put";
-    answer: lock, rules: |request, rules| request.contention.rules(QueueKind::Lock, &request.name, rules)
+    answer: lock, rules: lock_rules
 }
 
-async fn lock(Lock { name, contention }: Lock, call: Call) -> Result<ContenderBody, ApiError> {
-    acquire(
-        &call,
-        QueueKeys::new(QueueKind::Lock, &name)?,
-        contention,
-        Bytes::new(),
-    )
-    .await
+async fn lock(request: Lock, call: Call) -> Result<ContenderBody, ApiError> {
+    let queue = QueueKeys::new(QueueKind::Lock, &request.name)?;
+    let limit = holder_limit(&request)?;
+    request
+        .contention
+        .acquire(&call, queue, limit, request.value.0)
+        .await
+}
+
+fn lock_rules(request: &Lock, rules: &mut Rules) -> Result<(), ApiError> {
+    let queue = QueueKeys::new(QueueKind::Lock, &request.name)?;
+    request.contention.rules(&queue, holder_limit(request)?, rules);
+    Ok(())
+}
+
+fn holder_limit(request: &Lock) -> Result<HolderLimit, ApiError> {
+    match (request.shared, request.count) {
+        (true, Some(_)) => Err(bad_parameter("give only one of `shared` and `count`")),
+        (true, None) => Ok(HolderLimit::SHARED),
+        (false, count) => HolderLimit::new(count.unwrap_or(1)).ok_or_else(|| LockError::InvalidCount.into()),
+    }
 }
 
 operation! {
@@ -91,22 +112,7 @@ async fn unlock(Unlock { name, lease }: Unlock, call: Call) -> Result<ChangedBod
 }
 
 operation! {
-    /// Read the fencing token of the holder of a lock.
-    LockHolder {
-        /// Name of the lock.
-        name: String,
-    }
-    GET "/v1/locks/{*name}" -> LockHolderBody;
-    tag: Locks, needs: ReadKeys, cost: CORE_READ, audit: "key.read";
-    answer: holder, rules: |request, rules| queue_rules(QueueKind::Lock, &request.name, rules)
-}
-
-async fn holder(LockHolder { name }: LockHolder, call: Call) -> Result<LockHolderBody, ApiError> {
-    first(&QueueKeys::new(QueueKind::Lock, &name)?, &call.kv()).await
-}
-
-operation! {
-    /// Run for leader with a value, and get the fencing token once elected.
+    /// Run for leader or publish a new value, and get the fencing token once elected.
     Campaign {
         /// Name of the election.
         name: String,
@@ -117,18 +123,22 @@ operation! {
     }
     POST "/v1/elections/{*name}" -> ContenderBody;
     tag: Locks, needs: ChangeKeys, cost: CORE_WRITE, audit: "key.put";
-    answer: campaign,
-    rules: |request, rules| request.contention.rules(QueueKind::Election, &request.name, rules)
+    answer: campaign, rules: campaign_rules
 }
 
 async fn campaign(request: Campaign, call: Call) -> Result<ContenderBody, ApiError> {
-    acquire(
-        &call,
-        QueueKeys::new(QueueKind::Election, &request.name)?,
-        request.contention,
-        request.value,
-    )
-    .await
+    let queue = QueueKeys::new(QueueKind::Election, &request.name)?;
+    let limit = HolderLimit::EXCLUSIVE;
+    request
+        .contention
+        .acquire(&call, queue, limit, request.value)
+        .await
+}
+
+fn campaign_rules(request: &Campaign, rules: &mut Rules) -> Result<(), ApiError> {
+    let queue = QueueKeys::new(QueueKind::Election, &request.name)?;
+    request.contention.rules(&queue, HolderLimit::EXCLUSIVE, rules);
+    Ok(())
 }
 
 operation! {
@@ -242,13 +252,6 @@ fn next_leader(mut leaders: Leaders) -> NextText<Leaders> {
     })
 }
 
-/// Requires the permission for the keys of a queue, and returns them.
-fn queue_rules(kind: QueueKind, name: &str, rules: &mut Rules) -> Result<QueueKeys, ApiError> {
-    let queue = QueueKeys::new(kind, name)?;
-    rules.keys = queue.prefix().to_owned();
-    Ok(queue)
-}
-
 fn release_rules(kind: QueueKind, name: &str, lease: u64, rules: &mut Rules) -> Result<(), ApiError> {
     let key = queue_rules(kind, name, rules)?.key(lease.into());
     rules.record.set(vec![("key.delete", key)]);
@@ -256,11 +259,37 @@ fn release_rules(kind: QueueKind, name: &str, lease: u64, rules: &mut Rules) -> 
 }
 
 impl Contention {
-    fn rules(&self, kind: QueueKind, name: &str, rules: &mut Rules) -> Result<(), ApiError> {
-        let queue = QueueKeys::new(kind, name)?;
+    fn rules(&self, queue: &QueueKeys, limit: HolderLimit, rules: &mut Rules) {
         rules.polls(queue.prefix().to_owned(), self.wait_ms);
-        rules.record.set(vec![("key.put", queue.key(self.lease.into()))]);
-        Ok(())
+        let key = queue.key_with_limit(self.lease.into(), limit);
+        rules.record.set(vec![("key.put", key)]);
+    }
+
+    /// Joins `queue` with `value`, and waits for the turn of the caller.
+    async fn acquire(
+        self,
+        call: &Call,
+        queue: QueueKeys,
+        limit: HolderLimit,
+        value: Bytes,
+    ) -> Result<ContenderBody, ApiError> {
+        let wait = time_limit(self.wait_ms, Duration::ZERO);
+        let permit = (!wait.is_zero()).then(|| watch::acquire_permit(call));
+        let place = Place {
+            kv: call.kv(),
+            key: queue.key_with_limit(self.lease.into(), limit),
+            queue,
+            lease: LeaseId(self.lease),
+            limit,
+            permit: permit.transpose()?,
+            deadline: Instant::now() + wait,
+            stays: self.stay,
+        };
+        let token = place.take(value).await?;
+        Ok(ContenderBody {
+            key: place.key,
+            token,
+        })
     }
 }
 
@@ -279,164 +308,17 @@ fn holder_body(holder: Option<(u64, &Bytes)>) -> LockHolderBody {
 }
 
 async fn release(call: &Call, queue: QueueKeys, lease: u64) -> Result<ChangedBody, ApiError> {
-    Ok(changed(call.kv().delete(queue.key(lease.into())).await?))
-}
-
-async fn acquire(
-    call: &Call,
-    queue: QueueKeys,
-    contention: Contention,
-    value: Bytes,
-) -> Result<ContenderBody, ApiError> {
-    let wait = time_limit(contention.wait_ms, Duration::ZERO);
-    let permit = (!wait.is_zero()).then(|| watch::acquire_permit(call));
-    let contender = Contender {
-        kv: call.kv(),
-        key: queue.key(contention.lease.into()),
-        queue,
-        permit: permit.transpose()?,
-        deadline: Instant::now() + wait,
-        stays: contention.stay,
-    };
-    let token = contender.join(LeaseId(contention.lease), value).await?;
-    let token = match contender.wait(token).await.map_err(may_be_queued)? {
-        WaitOutcome::First => Some(token),
-        WaitOutcome::Waiting => None,
-        WaitOutcome::Left => return Err(held()),
-        WaitOutcome::Lost => return Err(lost()),
-    };
-    let key = contender.key;
-    Ok(ContenderBody { key, token })
-}
-
-/// Place of a caller in a queue, during one request.
-struct Contender {
-    kv: Kv,
-    queue: QueueKeys,
-    key: String,
-    /// Permit of a request that waits. The wait ends early if another caller takes it.
-    permit: Option<FairPermit>,
-    deadline: Instant,
-    /// Whether the key stays in the queue after the deadline.
-    stays: bool,
-}
-
-/// Result of waiting.
-enum WaitOutcome {
-    First,
-    /// The contender stays behind another one.
-    Waiting,
-    /// The contender has left the queue, in which another one is first.
-    Left,
-    /// The key was deleted.
-    Lost,
-}
-
-impl Contender {
-    /// Creates the key unless an earlier request has. Returns its creation revision.
-    async fn join(&self, lease: LeaseId, value: Bytes) -> Result<u64, WriteError> {
-        let key = self.key.clone();
-        let lifetime = Lifetime::Lease(lease);
-        let txn = KvTxn::new()
-            .when(KvCompare::absent(&self.key))
-            .then(KvOp::Put { key, value, lifetime })
-            .otherwise(KvOp::get(&self.key));
-        let done = self.kv.txn(txn).await?;
-        let earlier = done.results.iter().find_map(|result| match result {
-            KvOpResult::Range { entries, .. } => entries.first(),
-            _ => None,
-        });
-        Ok(earlier.map_or(done.revision, |(_, entry)| entry.create_revision))
+    let range = queue.range_of(lease.into());
+    let done = call
+        .kv()
+        .txn(KvTxn::new().then(KvOp::DeleteRange { range }))
+        .await?;
+    match done.results.first() {
+        Some(KvOpResult::Deleted { deleted: 1.., .. }) => Ok(changed(done.revision)),
+        _ => Err(ApiError::new(
+            codes::LOCK_NOT_HELD,
+            format!("lease {lease} has no place in this queue, so nothing was released"),
+            "ignore this if an earlier release got no answer. Otherwise the place was lost, or has another lease",
+        )),
     }
-
-    /// Waits until the key with the creation revision `token` is first, or until the deadline.
-    async fn wait(&self, token: u64) -> Result<WaitOutcome, ApiError> {
-        let mut may_wait = self.permit.is_some();
-        loop {
-            let found = self
-                .queue
-                .predecessor(&self.kv, token, Consistency::Linearizable)
-                .await?;
-            if !found.is_present {
-                return Ok(WaitOutcome::Lost);
-            }
-            let Some(before) = found.key else {
-                return Ok(WaitOutcome::First);
-            };
-            if may_wait {
-                may_wait = tokio::select! {
-                    biased;
-                    () = self.time_is_up() => false,
-                    () = self.changed(before, found.revision + 1) => true,
-                };
-            } else if self.stays {
-                return Ok(WaitOutcome::Waiting);
-            } else if self.leave_behind(&before, token).await? {
-                return Ok(WaitOutcome::Left);
-            }
-        }
-    }
-
-    async fn time_is_up(&self) {
-        let revoked = async {
-            match &self.permit {
-                Some(permit) => permit.revoked().await,
-                None => pending().await,
-            }
-        };
-        tokio::select! {
-            biased;
-            () = sleep_until(self.deadline) => {}
-            () = revoked => {}
-        }
-    }
-
-    /// Waits for a change of `key` at revision `from` or later, or for a failure of the watch.
-    async fn changed(&self, key: String, from: u64) {
-        if let Ok(mut watch) = self.kv.watch(KeyRange::key(key), WatchFrom::Revision(from)) {
-            while let Ok(update) = watch.next().await {
-                if matches!(update, KvUpdate::Changes { events } if !events.is_empty()) {
-                    return;
-                }
-            }
-        }
-        sleep(RETRY_DELAY).await;
-    }
-
-    /// Deletes the key, unless the contender `before` has gone. Otherwise a repetition of this request on another node
-    /// could just have told the caller that it holds the lock.
-    async fn leave_behind(&self, before: &str, token: u64) -> Result<bool, WriteError> {
-        let created = |how, revision| KvCompare::new(before, CompareTarget::CreateRevision(how, revision));
-        // An absent key has the creation revision 0, and one that was created again is behind this one.
-        let txn = KvTxn::new()
-            .when(created(Comparison::Greater, 0))
-            .when(created(Comparison::Less, token))
-            .then(KvOp::delete(&self.key));
-        Ok(self.kv.txn(txn).await?.succeeded)
-    }
-}
-
-/// Failure after the key was created, which a status that means "not done" would hide.
-fn may_be_queued(error: ApiError) -> ApiError {
-    ApiError::new(
-        codes::UNKNOWN_OUTCOME,
-        format!("the caller has joined the queue, but {}", error.explanation.cause),
-        "repeat the request with the same lease on any node, or revoke the lease",
-    )
-}
-
-fn held() -> ApiError {
-    ApiError::new(
-        codes::LOCK_HELD,
-        "another contender holds the lock, and the caller has left the queue",
-        "wait with ?wait_ms=, and keep the place between requests with ?stay=true",
-    )
-}
-
-fn lost() -> ApiError {
-    ApiError::new(
-        codes::LOCK_LOST,
-        "the caller has lost its place in the queue: its lease has ended, or its key was deleted",
-        "ask again with a new lease, and renew it while you wait",
-    )
 }

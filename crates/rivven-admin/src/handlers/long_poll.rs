@@ -9,11 +9,17 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use rivven_cluster::{
     Consistency,
-    keys::{KeyRange, KvEvent, KvUpdate, KvWatchError, WatchFrom},
+    keys::{KvEvent, KvUpdate, KvWatchError, WatchFrom},
 };
 use tokio::time::sleep;
 
-use super::{Call, key_json, key_updates::KeyUpdates, listing, operation::operation, watch};
+use super::{
+    Call, Rules, key_json,
+    key_updates::KeyUpdates,
+    listing,
+    operation::operation,
+    watch::{self, WatchedKeys},
+};
 use crate::{
     api::PolledChangesBody,
     error::{Answer, ApiError},
@@ -58,10 +64,10 @@ impl Wait {
 }
 
 operation! {
-    /// Wait for changes of the keys with a prefix (long poll).
+    /// Wait for changes of a key, or of the keys with a prefix (long poll).
     PollChanges {
-        /// Prefix of the keys. Default: all keys.
-        prefix: Option<String>,
+        /// Key or prefix.
+        keys: WatchedKeys,
         /// First revision of interest.
         from_revision: u64,
         /// Longest wait for a change. Default: 0; at most 60,000.
@@ -70,14 +76,19 @@ operation! {
     GET "/v1/changes" -> PolledChangesBody;
     tag: Keys, needs: ReadKeys, cost: CORE_READ, audit: "key.read";
     respond: changes,
-    rules: |request, rules| rules.polls(request.prefix.clone().unwrap_or_default(), request.wait_ms)
+    rules: poll_rules
+}
+
+fn poll_rules(request: &PollChanges, rules: &mut Rules) -> Result<(), ApiError> {
+    rules.polls(request.keys.range()?.start().to_owned(), request.wait_ms);
+    Ok(())
 }
 
 /// Answers as soon as there are changes at or after `from_revision`.
 async fn changes(request: PollChanges, call: Call) -> Answer {
     let from = request.from_revision;
     let kv = call.kv();
-    let range = KeyRange::prefix(request.prefix.unwrap_or_default());
+    let range = request.keys.range()?;
     let current = kv
         .range(&range, None, 0, Consistency::Linearizable)
         .await?

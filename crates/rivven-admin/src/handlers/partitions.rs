@@ -38,6 +38,7 @@ pub(super) const fn changed(revision: u64) -> ChangedBody {
     ChangedBody {
         revision,
         lease: None,
+        deleted: None,
         notice: None,
     }
 }

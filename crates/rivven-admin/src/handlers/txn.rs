@@ -30,7 +30,7 @@ const EMPTY_PREFIX: &str = "an empty `prefix` would delete all keys, locks inclu
 operation! {
     /// Compare, read and write several keys atomically.
     Txn {
-        /// Time limit and session.
+        /// Session.
         options: WriteOptions,
         /// Conditions and operations.
         body: Json<TxnBody>,
@@ -65,7 +65,7 @@ operation! {
     DeleteKeys {
         /// Prefix of the keys; not empty.
         prefix: String,
-        /// Time limit and session.
+        /// Session.
         options: WriteOptions,
     }
     DELETE "/v1/kv" -> DeletedKeysBody;
@@ -117,7 +117,7 @@ fn check_length(cluster: &Cluster, body: &TxnBody) -> Result<(), ApiError> {
 /// Checks the keys of both branches. Every range is a key or a prefix, so its start stands for it.
 fn check_access(rights: &Rights, txn: &KvTxn) -> Result<(), ApiError> {
     for compare in &txn.compare {
-        check_keys(rights, &compare.key, false)?;
+        check_keys(rights, compare.keys().start(), false)?;
     }
     txn.then.iter().chain(&txn.otherwise).try_for_each(|op| match op {
         KvOp::Put { key, .. } | KvOp::Delete { key } => check_keys(rights, key, true),
@@ -183,12 +183,15 @@ fn condition(body: TxnCompareBody) -> Result<KvCompare, &'static str> {
         body.mod_revision.map(|to| CompareTarget::ModRevision(how, to)),
         body.create_revision
             .map(|to| CompareTarget::CreateRevision(how, to)),
+        body.lease.map(|to| CompareTarget::Lease(how, to)),
+        body.prefix_count.map(|to| CompareTarget::KeyCount(how, to)),
     ];
     let mut targets = targets.into_iter().flatten();
     match (targets.next(), targets.next()) {
         (Some(target), None) => Ok(KvCompare::new(body.key, target)),
         _ => Err(
-            "give exactly one of `exists`, `value`, `value_base64`, `version`, `mod_revision` and `create_revision`",
+            "give exactly one of `exists`, `value`, `value_base64`, `version`, `mod_revision`, `create_revision`, \
+             `lease` and `prefix_count`",
         ),
     }
 }
@@ -199,7 +202,7 @@ fn kv_op(body: TxnOperationBody) -> Result<KvOp, &'static str> {
         (Some(put), None, None) => Ok(KvOp::Put {
             key: put.key,
             value: value(put.value, put.value_base64)?.ok_or("give `value` or `value_base64`")?,
-            lifetime: lifetime(put.lease, put.ttl_ms)?,
+            lifetime: lifetime(put.lease, put.ttl_ms, put.keep_lease == Some(true))?,
         }),
         (None, Some(delete), None) => match (delete.key, delete.prefix) {
             (Some(key), None) => Ok(KvOp::delete(key)),

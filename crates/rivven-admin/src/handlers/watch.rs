@@ -19,12 +19,12 @@ use rivven_types::{Explain as _, codes};
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::{Call, cluster::status_body, key_json, key_updates::KeyUpdates, operation::operation};
+use super::{Call, Rules, cluster::status_body, key_json, key_updates::KeyUpdates, operation::operation};
 use crate::{
     api::{ChangesBody, ListingBody, StatusBody, schema::Raw},
     error::{Answer, ApiError, Body, EVENT_STREAM, ErrorBody, JSON, ok},
     pieces::{Pieces, Step, Writer},
-    query::bad_parameter,
+    query::{bad_parameter, field::parameters, require_text},
     server::MAX_WATCHES,
 };
 
@@ -49,17 +49,43 @@ pub(crate) fn limit(permits: usize) -> FairLimit<String> {
 /// Header with the `id` of the last event that a client has seen. A browser sends it when it reconnects.
 const LAST_EVENT_ID: &str = "last-event-id";
 
-operation! {
-    /// Follow the keys with a prefix as server-sent events.
-    Watch {
+parameters! {
+    /// Keys of a watch or a long poll.
+    WatchedKeys {
         /// Prefix of the keys. Default: all keys.
         prefix: Option<String>,
+        /// Single key, in place of `prefix`.
+        key: Option<String>,
+    }
+}
+
+impl WatchedKeys {
+    pub(super) fn range(&self) -> Result<KeyRange, ApiError> {
+        match (&self.key, &self.prefix) {
+            (Some(_), Some(_)) => Err(bad_parameter("give only one of `key` and `prefix`")),
+            (Some(key), None) => require_text("key", key).map(|()| KeyRange::key(key.as_str())),
+            (None, prefix) => Ok(KeyRange::prefix(prefix.as_deref().unwrap_or_default())),
+        }
+    }
+
+    /// Requires the permission for the keys.
+    pub(super) fn rules(&self, rules: &mut Rules) -> Result<(), ApiError> {
+        self.range()?.start().clone_into(&mut rules.keys);
+        Ok(())
+    }
+}
+
+operation! {
+    /// Follow a key, or the keys with a prefix, as server-sent events.
+    Watch {
+        /// Key or prefix.
+        keys: WatchedKeys,
         /// First revision of interest. Default: a snapshot of the keys, and then their changes.
         from_revision: Option<u64>,
     }
     GET "/v1/watch" -> Raw as EVENT_STREAM[ListingBody, ChangesBody, ErrorBody];
     tag: Keys, needs: ReadKeys, cost: CORE_READ, audit: "key.read";
-    respond: keys, rules: |request, rules| rules.keys = request.prefix.clone().unwrap_or_default()
+    respond: keys, rules: |request, rules| request.keys.rules(rules)
 }
 
 /// Watches keys from the revision after the header `Last-Event-ID` of a client that reconnects, else from the parameter
@@ -86,7 +112,7 @@ async fn keys(request: Watch, call: Call) -> Answer {
             WatchFrom::Revision(revision)
         }
     };
-    let watch = KeyUpdates::new(&call, KeyRange::prefix(request.prefix.unwrap_or_default()), from)?;
+    let watch = KeyUpdates::new(&call, request.keys.range()?, from)?;
     Ok(events(permit, in_pieces(watch, next_pieces)))
 }
 

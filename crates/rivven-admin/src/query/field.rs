@@ -7,7 +7,7 @@
 //! | `Option` of a [`Parameter`] | optional |
 //! | `Vec` of a [`Parameter`] | optional list, separated by commas |
 //! | `bool` | `true`, or `false` by default |
-//! | [`Json`], [`Bytes`] | the body |
+//! | [`Json`], [`Bytes`], [`OptionalBody`] | the body |
 //! | a struct of [`parameters!`] | each of its fields |
 
 use std::{fmt, marker::PhantomData};
@@ -285,6 +285,29 @@ impl Field for Bytes {
     fn explain(_: &'static str, _: &'static str, described: &mut Description) {
         described.body = Some(Raw::describe);
     }
+}
+
+/// Body that most requests of an operation omit. The OpenAPI document does not describe it, because a client that is
+/// generated for Go fails without a described body, even an optional one.
+#[derive(Clone, Debug, Default)]
+pub struct OptionalBody(pub Bytes);
+
+impl Field for OptionalBody {
+    const HAS_BODY: bool = true;
+
+    fn from_query(_: &str, _: &mut Query) -> Result<Self, ApiError> {
+        Ok(Self::default())
+    }
+
+    fn set_body(&mut self, body: &Bytes) {
+        self.0.set_body(body);
+    }
+
+    fn write(&self, name: &'static str, written: &mut Written) {
+        self.0.write(name, written);
+    }
+
+    fn explain(_: &'static str, _: &'static str, _: &mut Description) {}
 }
 
 /// Body of a request: the JSON text of a `T`. The handler decides when, and on which thread, to parse it.

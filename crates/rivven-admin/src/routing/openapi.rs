@@ -8,7 +8,10 @@ use rivven_types::{Explanation, codes};
 use serde::de::{Error as _, value::Error};
 use serde_json::{Map, Value, json};
 
-use super::routes::{routes, tags};
+use super::{
+    routes::{routes, tags},
+    time_limit::TimeLimit,
+};
 use crate::{
     access::{founding, permission::Permission},
     api::schema::{Describe, Described as _, Raw, Schemas, choice, unsigned},
@@ -90,7 +93,8 @@ fn widen_producer_time(schemas: &mut Schemas) {
 }
 
 fn describe(route: &Route, schemas: &mut Schemas) -> Result<Value, Error> {
-    let fields = route.fields();
+    let mut fields = route.fields();
+    TimeLimit::describe(&mut fields);
     let (description, security) = access(route.permission, fields.has("plan"));
     let mut operation = json!({
         "operationId": snake_case(route.name),
@@ -118,7 +122,10 @@ fn access(permission: Permission, has_plan: bool) -> (String, Value) {
     if permission == Permission::Open {
         return ("Needs no credential.".to_owned(), json!([]));
     }
-    let needs = format!("Needs the role `{}`.", permission.role());
+    let needs = match permission {
+        Permission::AnyRole => "Needs any role.".to_owned(),
+        permission => format!("Needs the role `{}`.", permission.role()),
+    };
     match permission.acts() && !has_plan {
         true => (needs, json!([{ "token": [] }])),
         false => (

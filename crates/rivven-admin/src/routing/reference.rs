@@ -8,7 +8,7 @@ use crate::{access::permission::Permission, handlers::operation::Route, query::f
 /// All requests as Markdown: a section with one table for each tag.
 #[must_use]
 pub fn routes_markdown() -> String {
-    let mut text = String::new();
+    let mut text = "Every request also takes [`timeout_ms`](admin-api.md#time-limits).\n\n".to_owned();
     for tag in tags() {
         // Writing to a String cannot fail.
         let _ = writeln!(text, "## {tag:?}\n\n{}\n", tag.description());
@@ -33,6 +33,7 @@ fn request(route: &Route) -> String {
 fn row(route: &Route) -> String {
     let role = match route.permission {
         Permission::Open => "none",
+        Permission::AnyRole => "any",
         permission => permission.role().as_str(),
     };
     let mut parameters = Vec::new();

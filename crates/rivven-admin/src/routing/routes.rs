@@ -53,8 +53,9 @@ routes! {
     handlers::keys::{Keys, GetKey, PutKey, DeleteKey, OpenSession, RenewSession, CloseSession};
     handlers::txn::{DeleteKeys, Txn};
     handlers::long_poll::{PollChanges};
-    handlers::leases::{GrantLease, Lease, RenewLease, RevokeLease};
-    handlers::locks::{Lock, LockHolder, Unlock, Campaign, ElectionLeader, Resign};
+    handlers::leases::{GrantLease, Lease, Leases, RenewLease, RevokeLease};
+    handlers::locks::{Lock, Unlock, Campaign, ElectionLeader, Resign};
+    handlers::locks::queues::{LockHolder, Locks, Elections};
 }
 
 /// Routes of all operations.

@@ -39,6 +39,11 @@ fn a_request_needs_the_permission_for_its_effect() {
             "a/b",
         ),
         ("DELETE /v1/kv/a", P::ChangeKeys, "a"),
+        ("GET /v1/watch?key=a", P::ReadKeys, "a"),
+        ("GET /v1/changes?key=a&from_revision=1", P::ReadKeys, "a"),
+        ("GET /v1/locks?prefix=a", P::ReadKeys, "rivven/locks/a"),
+        ("GET /v1/elections", P::ReadKeys, "rivven/elections/"),
+        ("GET /v1/members", P::AnyRole, ""),
         (
             "GET /v1/rebalance/plan?exclude=3,4&replace_down=true&pin=orders,pay.ments/3&zones=hard",
             P::View,
@@ -84,7 +89,9 @@ fn invalid_requests_are_refused_with_their_status() {
             POST /v1/rebalance?move=orders/3&to=4, POST /v1/rebalance?move=orders&from=1&to=4,
             POST /v1/rebalance?from=1&to=4, POST /v1/rebalance?move=orders/3&from=1&to=4&exclude=2,
             POST /v1/unclean-elections?topic=a&partition=0&node=1, PUT /v1/nodes/3/weight,
-            PUT /v1/nodes/3/weight?percent=70000
+            PUT /v1/nodes/3/weight?percent=70000, GET /v1/status?timeout_ms=soon, GET /v1/watch?key=a&prefix=a,
+            GET /v1/watch?key=, PUT /v1/kv/a?keep_lease=true&lease=1, POST /v1/locks/a?lease=1&shared=true&count=2
+        400 invalid-lock-count: POST /v1/locks/a?lease=1&count=0
         400 bad-encoding: GET /v1/kv/%ff
     ";
     let mut expected = (0, String::new());
@@ -135,7 +142,7 @@ fn every_operation_is_served_by_its_own_route_with_its_permission() {
             ("POST" | "DELETE", "/v1/locks/7" | "/v1/elections/7") => "lease=1",
             _ => "",
         };
-        let needs = found(&format!("{method} {path}?{query}")).map(|rules| rules.needs);
+        let needs = found(&format!("{method} {path}?timeout_ms=500&{query}")).map(|rules| rules.needs);
         assert_eq!(needs, Ok(route.permission), "{method} {path}");
         assert!(method == "GET" || route.permission.acts(), "{method} {path}");
     }
@@ -252,12 +259,12 @@ fn the_openapi_document_has_the_fields_of_requests_and_bodies() {
     };
     assert_eq!(
         parameters("/v1/locks/{name}", "post"),
-        "name! lease! wait_ms stay"
+        "name! lease! wait_ms stay shared count timeout_ms"
     );
-    assert_eq!(parameters("/v1/kv", "delete"), "prefix! timeout_ms session seq");
+    assert_eq!(parameters("/v1/kv", "delete"), "prefix! session seq timeout_ms");
     assert_eq!(
         parameters("/v1/unclean-elections", "post"),
-        "reason! partition! node! topic!"
+        "reason! partition! node! topic! timeout_ms"
     );
     let topic = "/components/schemas/CreateTopicBody";
     let finding = "/components/schemas/HealthFinding";

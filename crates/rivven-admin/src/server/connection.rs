@@ -39,6 +39,7 @@ use tokio::{net::TcpStream, sync::watch, time::timeout};
 
 use super::{
     limits::{Entry, Limits},
+    open_files::FileBudget,
     policy::{ConnectionPolicy, Encryption, MAX_HEADER_BYTES, MAX_HEADERS},
     stream::WriteTimeout,
 };
@@ -167,11 +168,21 @@ impl Connection {
         }
     }
 
-    /// Records that the connection serves a watch of `caller` until it closes, so that it leaves its place to other
-    /// requests.
+    /// Records that the connection serves a watch of `caller`, so that it leaves its place to other requests.
     pub(crate) fn watches(&self, caller: String) {
         // Without a free permit, the connection keeps the one that it has.
         self.0.permit.move_to(&self.0.watchers, caller);
+    }
+
+    /// Counts the connection among the ordinary ones of `caller` again. Returns `false` if it must close instead.
+    pub(crate) fn end_watch(&self, caller: &str) -> bool {
+        let Inner { permit, holders, .. } = &*self.0;
+        // Many waits can end at once. They must not displace the connection with which a holder renews its lease.
+        let has_room = holders.in_use() < FileBudget::of_process().holders / 2;
+        let holder = self
+            .peer()
+            .map_or_else(|| caller.to_owned(), |peer| peer.subject.to_string());
+        has_room && permit.move_to(holders, holder)
     }
 }
 

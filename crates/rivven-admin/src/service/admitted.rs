@@ -24,8 +24,9 @@ use crate::{
 /// `rivven-node` commands.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(8);
 
-pub(super) fn deadline() -> Instant {
-    Instant::now() + ADMISSION_TIMEOUT
+/// End of that wait for a request with the time limit `timeout`.
+pub(super) fn deadline(timeout: Duration) -> Instant {
+    Instant::now() + timeout.min(ADMISSION_TIMEOUT)
 }
 
 /// Answers a GET or HEAD request.
@@ -45,7 +46,7 @@ pub(super) fn read<'a>(call: &'a Call, route: &Route, run: &'a Run) -> BoxFuture
         Ok::<_, ApiError>(Rest::split(conditions.check(response)).await)
     };
     call.admission
-        .serve(&call.rights, cost, 0, deadline(), attempt)
+        .serve(&call.rights, cost, 0, deadline(call.timeout), attempt)
         .map(move |parts| Rest::join(parts).map_err(|error| with_retry_after(call, cost, error)))
         .boxed()
 }
@@ -62,7 +63,7 @@ pub(super) fn write<'a>(call: &'a Call, cost: Cost, run: &'a Run, body: Bytes) -
         }
     };
     call.admission
-        .serve(&call.rights, cost, len, deadline(), attempt)
+        .serve(&call.rights, cost, len, deadline(call.timeout), attempt)
         .map(move |parts| Rest::join(parts).map_err(|error| with_retry_after(call, cost, error)))
         .boxed()
 }
