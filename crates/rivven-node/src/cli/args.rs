@@ -2,6 +2,7 @@
 
 mod admin_address;
 pub(crate) mod confirm;
+pub(crate) mod host;
 pub(crate) mod origin;
 pub(crate) mod server;
 pub(crate) mod setting;
@@ -18,7 +19,8 @@ use rivven_types::codes;
 
 use self::{
     admin_address::AdminAddress,
-    server::{LOCAL_ADMIN, ServerArgs, Target, UsedContext},
+    host::local_admin,
+    server::{ServerArgs, Target, UsedContext},
 };
 use super::{
     failure::{Failure, unusable_certificate, unusable_token},
@@ -110,11 +112,11 @@ impl AskArgs {
                 return Err(Failure::new(codes::ADMIN_TOKEN_UNUSABLE, cause).with_remedy(remedy));
             }
             Some(admin) => return self.http(admin),
-            None if self.http.admin_token.is_some() => return Ok(Target::Http(LOCAL_ADMIN)),
+            None if self.http.admin_token.is_some() => return Ok(Target::Http(local_admin())),
             None => {}
         }
         let config = self.server.config()?;
-        Ok(config.map_or(Target::Http(LOCAL_ADMIN), Target::Quic))
+        Ok(config.map_or_else(|| Target::Http(local_admin()), Target::Quic))
     }
 
     fn http(&self, admin: &AdminAddress) -> Result<Target, Failure> {

@@ -33,7 +33,7 @@ use tracing::{error, info, warn};
 
 use self::reload::Reload;
 use super::{
-    args::RunArgs,
+    args::{RunArgs, host::HostNode},
     failure::{Failure, unusable_token},
     output::Output,
     runtime::block_on,
@@ -148,6 +148,9 @@ async fn serve(node: Prepared, mut stop: Stop, reload: Reload, own: &Lifecycle) 
     let Some(cluster) = start(app.launch(config.clone(), Some(own.clone())), &mut stop).await? else {
         return Ok(());
     };
+    if let Err(error) = HostNode::new(&config, cluster.local_addr()).write(&token_file) {
+        warn!(%error, "host.json was not written, so commands such as `kv` need a certificate on this machine");
+    }
     let options = AdminOptions {
         token: token(&token_file)?,
         host_names: config

@@ -153,13 +153,16 @@ fn a_named_cluster_takes_precedence(node: &LocalNode) {
 }
 
 #[test]
-fn a_node_without_dev_supplies_no_certificate() {
+fn commands_on_the_host_need_no_certificate_whatever_the_api_listens_on() {
     let dir = tempfile::tempdir().unwrap();
     prints(&mut command_in(&dir, "cert init --nodes 1 --out certs"));
-    let config = "cluster: { node_id: 1, tls_dir: certs/node-1, bind_address: '127.0.0.1:9093' }";
+    let config = "cluster: { node_id: 1, tls_dir: certs/node-1, bind_address: '127.0.0.1:9093', \
+                  admin: { address: '0.0.0.0:9640' } }";
     fs::write(dir.path().join("node.yaml"), config).unwrap();
-    let node = LocalNode::start(dir, "run --config node.yaml");
-    for words in ["kv put greeting hello", "lock job -- true", "produce orders"] {
-        fails(&mut node.command(words), 2, "no-certificate");
+    let _node = LocalNode::start(dir, "run --config node.yaml");
+    // The node's `tls_dir` is relative, and the commands run elsewhere.
+    let elsewhere = tempfile::tempdir().unwrap();
+    for words in ["member list", "kv put greeting hello", "lock job -- true"] {
+        prints(&mut command_in(&elsewhere, words));
     }
 }

@@ -3,30 +3,24 @@
 use std::{
     env, fmt,
     io::{self, Write as _},
-    net::{IpAddr, Ipv4Addr, SocketAddr},
-    path::{Path, PathBuf},
+    net::SocketAddr,
+    path::PathBuf,
     sync::Once,
     time::Duration,
 };
 
 use clap::Args;
-use rivven_cluster::{ClientConfig, ClusterConfig, PeerAddr};
+use rivven_cluster::{ClientConfig, PeerAddr};
 use rivven_transport::{Carrier, TlsClient, identity::SanTemplate};
 use rivven_types::codes;
 
-use crate::{
-    cli::{
-        context::Contexts,
-        failure::Failure,
-        home,
-        output::{joined, printable},
-        typed::trimmed,
-    },
-    client::AdminClient,
+use super::host::HostNode;
+use crate::cli::{
+    context::Contexts,
+    failure::Failure,
+    output::{joined, printable},
+    typed::trimmed,
 };
-
-/// Admin address of a node on this machine, with the default port.
-pub(super) const LOCAL_ADMIN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9640);
 
 /// QUIC address of a node on this machine, with the default port.
 const LOCAL_SERVER: &str = "127.0.0.1:9093";
@@ -221,37 +215,13 @@ impl ServerArgs {
         Ok(Some(config))
     }
 
-    /// Connection for a command that needs a certificate. If nothing names a cluster, it leads to the node that runs
-    /// with `--dev` on this machine, which must answer within `timeout`, or else to the node that `init` or `join`
-    /// has set up here.
-    ///
-    /// That node is found as by the commands that use HTTP: the node at [`LOCAL_ADMIN`] names its token file. The
-    /// certificate is beside that file, in the directory that `dev_dir` returns. A node without `--dev` issues none.
-    pub(crate) async fn config_or_dev(
-        mut self,
-        dev_dir: fn(&Path) -> PathBuf,
-        timeout: Duration,
-    ) -> Result<ClientConfig, Failure> {
-        if let Some(config) = self.config()? {
-            return Ok(config);
+    /// Connection for a command that needs a certificate. If nothing names a cluster, it leads to the [`HostNode`], for
+    /// whose answer it waits up to `timeout`.
+    pub(crate) async fn config_or_host(self, timeout: Duration) -> Result<ClientConfig, Failure> {
+        match self.config()? {
+            Some(config) => Ok(config),
+            None => HostNode::find(timeout).await?.client_config(),
         }
-        let local = AdminClient::new(LOCAL_ADMIN).with_timeout(timeout);
-        let token_file = local.token_file().await.ok().flatten();
-        let data_dir = token_file.as_deref().and_then(Path::parent);
-        self.tls_dir = data_dir.map(dev_dir).filter(|dir| dir.is_dir());
-        if let Some(config) = self.config()? {
-            return Ok(config);
-        }
-        let installed = home::installed().map(|node| as_operator_on_host(&node));
-        installed.unwrap_or_else(|| {
-            let cause = format!(
-                "no certificate is named, and no node that this user has started with --dev is ready at \
-                 {LOCAL_ADMIN}"
-            );
-            let remedy = "name the directory that `rivven-node cert issue --client NAME` wrote with --tls-dir, or \
-                          save it with `rivven-node context set`";
-            Err(Failure::new(codes::NO_CERTIFICATE, cause).with_remedy(remedy))
-        })
     }
 
     /// Saved context that supplies the servers, if one does. [`Self::config`] reports errors.
@@ -300,29 +270,10 @@ impl ServerArgs {
     }
 }
 
-/// Connection to the node of this host that has the effective settings `node`, with that node's own certificate.
-fn as_operator_on_host(node: &ClusterConfig) -> Result<ClientConfig, Failure> {
-    let mut address = node.bind_address;
-    if address.ip().is_unspecified() {
-        address.set_ip(Ipv4Addr::LOCALHOST.into());
-    }
-    let mut config = ClientConfig::new(
-        node.tls_dir.clone().unwrap_or_default(),
-        [PeerAddr::from(address)],
-    );
-    config.name_template = node.tls.name_template.parse().unwrap_or_default();
-    config.tls_provider.clone_from(&node.tls_provider);
-    let identity = config.identity().map_err(|error| {
-        let remedy = "run the command as root or as the node's user once the node has started, or name a certificate \
-                      with --tls-dir";
-        Failure::of(&error).with_remedy(remedy)
-    })?;
-    let operator = identity.on_host().unwrap_or(identity);
-    Ok(config.with_identity(operator))
-}
-
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
 
     const FILE: &str = "

@@ -7,7 +7,7 @@ use rivven_backup::Selection;
 use rivven_types::{codes, internal::ShellCommand};
 
 use crate::cli::{
-    args::origin::OriginArgs, failure::Failure, kv::connection::ConnectArgs, run::dev, runtime::block_on,
+    args::origin::OriginArgs, failure::Failure, kv::connection::ConnectArgs, runtime::block_on,
 };
 
 #[derive(Clone, Debug, Args)]
@@ -68,9 +68,7 @@ impl ProofArgs {
             return Ok(self.origin.clone());
         }
 
-        let config = connection
-            .server()
-            .config_or_dev(dev::admin_dir, connection.timeout);
+        let config = connection.server().config_or_host(connection.timeout);
         match block_on(Box::pin(config)) {
             Ok(config) => Ok(OriginArgs {
                 ca: Some(config.tls_dir),

@@ -9,7 +9,6 @@ use rivven_types::codes;
 use crate::cli::{
     args::{duration, server::ServerArgs},
     failure::{Failure, not_connected},
-    run::dev,
     typed::trimmed,
 };
 
@@ -75,12 +74,9 @@ pub(super) async fn write_once<T>(
     result
 }
 
-/// Connects to the chosen cluster, or else to the node that runs with `--dev` on this machine.
+/// Connects to the chosen cluster, or else to the node on this machine.
 pub(crate) async fn connect(connection: &ConnectArgs) -> Result<Client, Failure> {
-    let config = connection
-        .server()
-        .config_or_dev(dev::client_dir, connection.timeout)
-        .await?;
+    let config = connection.server().config_or_host(connection.timeout).await?;
     connect_with(config, connection).await
 }
 

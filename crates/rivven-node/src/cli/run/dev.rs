@@ -6,7 +6,7 @@ use std::{
 };
 
 use rivven_cluster::{ClusterConfig, Profile, offline};
-use rivven_transport::identity::{Label, SanTemplate, Subject, issue_to, node_dir_name, write_cluster};
+use rivven_transport::identity::{node_dir_name, write_cluster};
 use rivven_types::codes;
 use tempfile::TempDir;
 
@@ -14,9 +14,6 @@ use crate::cli::failure::Failure;
 
 /// Directory of the certificate authority that `--dev` creates, in the data directory.
 const DEV_TLS: &str = "dev-tls";
-
-/// Name of the client and of the operator that `--dev` issues certificates to.
-const CLIENT: &str = "dev";
 
 /// Configuration of node 1 on loopback, with the default ports.
 pub(crate) fn config() -> ClusterConfig {
@@ -60,15 +57,6 @@ pub(crate) fn prepare(config: &mut ClusterConfig) -> Result<Option<TempDir>, Fai
         if !node_dir.exists() {
             write_cluster(&data_dir.join(DEV_TLS), &[config.node_id])?;
         }
-        let name = Label::new(CLIENT).map_err(|error| Failure::new(codes::FAILED, error))?;
-        for (dir, subject) in [
-            (client_dir(&data_dir), Subject::Client(name.clone())),
-            (admin_dir(&data_dir), Subject::Operator(name)),
-        ] {
-            if !dir.exists() {
-                issue_to(&data_dir.join(DEV_TLS), &subject, &SanTemplate::default())?;
-            }
-        }
         config.tls_dir = Some(node_dir);
     }
     // The flag asks for a new cluster wherever there is none, also with certificates that have served before.
@@ -76,16 +64,6 @@ pub(crate) fn prepare(config: &mut ClusterConfig) -> Result<Option<TempDir>, Fai
         offline::order_founding(data_dir)?;
     }
     Ok(temporary)
-}
-
-/// Directory of the client certificate with which commands reach the node in `data_dir`.
-pub(crate) fn client_dir(data_dir: &Path) -> std::path::PathBuf {
-    data_dir.join(DEV_TLS).join(format!("client-{CLIENT}"))
-}
-
-/// Like [`client_dir`], for the commands that a client may not run, such as a restore.
-pub(crate) fn admin_dir(data_dir: &Path) -> std::path::PathBuf {
-    data_dir.join(DEV_TLS).join(format!("operator-{CLIENT}"))
 }
 
 fn tls_dir(data_dir: &Path, node_id: rivven_cluster::NodeId) -> std::path::PathBuf {

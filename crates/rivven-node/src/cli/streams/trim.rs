@@ -11,7 +11,6 @@ use crate::cli::{
     failure::Failure,
     kv::connection::{ConnectArgs, connect_with},
     output::{Output, joined, table},
-    run::dev,
     runtime::block_on,
 };
 
@@ -50,9 +49,7 @@ pub(crate) fn run(args: &TrimArgs, out: &mut Output) -> Result<(), Failure> {
     let results = block_on(async {
         let server = args.connection.server();
 
-        let config = server
-            .config_or_dev(dev::admin_dir, args.connection.timeout)
-            .await?;
+        let config = server.config_or_host(args.connection.timeout).await?;
         let client = connect_with(config, &args.connection).await?;
         args.connection.announce();
         let trimmed = Box::pin(trim(

@@ -23,7 +23,6 @@ use crate::{
         failure::Failure,
         kv::connection::{ConnectArgs, connect_with},
         output::{Output, printable, remark, table},
-        run::dev,
         runtime::block_on,
     },
     client::AdminClient,
@@ -50,10 +49,7 @@ impl Session {
         work: impl AsyncFnOnce(&mut Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         block_on(Box::pin(async {
-            let config = connection
-                .server()
-                .config_or_dev(dev::admin_dir, connection.timeout)
-                .await?;
+            let config = connection.server().config_or_host(connection.timeout).await?;
             let signer = config.identity().ok();
             let client = connect_with(config, connection).await?;
             let mut session = Self {
