@@ -1,5 +1,6 @@
 //! Checks of the HTTP API by programs in another language.
 
+pub(crate) mod browser;
 #[cfg(unix)]
 pub(crate) mod clients;
 pub(crate) mod example;

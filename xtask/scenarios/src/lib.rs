@@ -54,6 +54,8 @@ enum Command {
     Backups(drills::backups::Args),
     /// Generate clients for Go and Python from the OpenAPI document, and run them. Needs Python, Java and micromamba.
     GeneratedClients,
+    /// Check the page of a node in Chromium, and save screenshots. Needs Python, chromium and certutil.
+    Browser,
     /// Run docs/examples/leader.py against three nodes, with faults.
     PythonExample,
     /// Check a node against its OpenAPI document with Schemathesis. Skipped without Python.
@@ -75,6 +77,7 @@ pub fn run(root: &Path) -> Result<bool> {
         Command::FirstYear(args) => drills::first_year::main(root, &args).map(|()| true),
         Command::Backups(args) => drills::backups::main(root, &args),
         Command::GeneratedClients => http_api::clients::main(root).map(|()| true),
+        Command::Browser => http_api::browser::main(root).map(|()| true),
         Command::PythonExample => http_api::example::main(root).map(|()| true),
         Command::Openapi(args) => http_api::openapi::main(root, args).map(|()| true),
     }

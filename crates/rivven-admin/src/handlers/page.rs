@@ -1,7 +1,7 @@
-//! Page at `/` of the admin address: the health of the cluster, for a browser.
+//! Page at `/` of the admin address: the health of the cluster, and its keys, locks and leases, for a browser.
 //!
-//! One file without external parts. It reads what a viewer may see, asks for a token if the node wants one, and changes
-//! nothing.
+//! One file without external parts. It asks for a token if the node wants one, reads what that token may read through
+//! the API, and changes nothing. `cargo xtask browser` tests it in Chromium.
 
 use hyper::{
     Response, StatusCode,
@@ -18,8 +18,8 @@ const PAGE: &str = include_str!("page/page.html");
 
 /// Allows only the script and the style of [`PAGE`], by their SHA-256. A test prints the hashes after a change.
 const POLICY: &str = "default-src 'none'; \
-    script-src 'sha256-8PZABpJpMuW5KNr8O8X7yW/SulbqjXXD3s1ATNZMg/A='; \
-    style-src 'sha256-86+fl763N5h2N7XHMBLfxAAEKi+qt5b/9mK35AWVcH0='; \
+    script-src 'sha256-73ZRx5pZerO134FXVMsQmHTsG7nmUhhbjiyaM70O7A4='; \
+    style-src 'sha256-lrFgH9nX9hayxC/VrdM+cotfY/zDcCaDFeDee9+dYCc='; \
     connect-src 'self'; img-src blob: data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 operation! {

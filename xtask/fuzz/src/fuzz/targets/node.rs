@@ -33,7 +33,7 @@ const REQUEST_LIMIT: Duration = Duration::from_millis(20);
 const ZERO_BODY_BYTES: usize = 24;
 
 /// Requests for [`Http`].
-const REQUESTS: [&str; 16] = [
+const REQUESTS: [&str; 18] = [
     "PUT /v1/kv/a?ttl_ms=5000\nif-none-match: *\n\nvalue",
     "GET /v1/kv/a%2Fb?consistency=stale\ntraceparent: 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01\n\n",
     "GET /v1/kv?prefix=a&limit=10\n\n",
@@ -48,6 +48,8 @@ const REQUESTS: [&str; 16] = [
     "GET /v1/states/sum/query?json=null\n\n",
     "POST /v1/states/sum/commands\nidempotency-key: k\n\n5",
     "POST /v1/records/orders\n\n{\"records\":[{\"key\":\"k\",\"value\":\"v\",\"producer_time_ms\":1,\"partition\":0}]}",
+    "POST /v1/producers/orders\n\n",
+    "POST /v1/consumers/g/offsets\n\n{\"member\":\"m\",\"epoch\":1,\"offsets\":[{\"topic_id\":1,\"partition\":0,\"offset\":1}]}",
     "GET /v1/records/orders?partition=0&offset=0&limit=5\n\n",
     "DELETE /v1/records/orders?partition=0&before=1\n\n",
 ];
