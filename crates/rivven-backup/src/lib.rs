@@ -6,6 +6,7 @@ mod archive;
 mod backups;
 mod directory;
 mod error;
+mod loading;
 mod manifest;
 mod omission;
 mod options;
@@ -27,6 +28,7 @@ pub use self::{
     backups::Backups,
     directory::{Listed, list, verify},
     error::ArchiveError,
+    loading::order::{COMMAND_KEY, LOAD_DIR, LOAD_KEY, LOAD_LOCK, LoadOrder, OrderedSource, OrderedTopic},
     manifest::{SavedPartition, SavedTopic, TopicInfo},
     omission::Omission,
     options::SaveOptions,

@@ -3,14 +3,18 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     ops::Range,
+    time::Duration,
 };
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rivven_cluster::TopicId;
 use rivven_consumer::restored_offset;
 use rivven_group::GroupError;
-use rivven_log::{Batch, PartitionLog, RestoredEpochs};
-use tokio::task::JoinHandle;
+use rivven_log::{Batch, PartitionLog, RESTORING_SETTING, RestoredEpochs};
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, sleep},
+};
 
 use crate::{
     AT_ONCE,
@@ -20,6 +24,15 @@ use crate::{
     manifest::{GroupOffsets, SavedTopic},
     progress::Progress,
 };
+
+/// Name of the topic setting that lists damaged records whose loss an operator has accepted.
+///
+/// A restore drops this setting, because the damage was in the files of the original cluster. The backup has
+/// placeholders for the lost records, so the restored topic has no loss to accept.
+const ACCEPTED_LOSS: &str = "x-accepted-loss";
+
+/// Interval at which a restore checks whether the members of a group have given up the topic.
+const RELEASE_POLL: Duration = Duration::from_millis(250);
 
 /// Topic into which a saved topic is restored.
 #[derive(Clone, Debug)]
@@ -44,6 +57,50 @@ impl RestoreTarget {
             partitions_with_saved_epochs: 0,
             has_groups: true,
         }
+    }
+
+    /// Names the records that a restore brings back, as `SAVED-ID/TAKEN-MS/UNTIL-MS`. An interrupted restore continues only
+    /// from the same source.
+    #[must_use]
+    pub fn source(saved: &SavedTopic, until_ms: Option<u64>) -> String {
+        format!(
+            "{}/{}/{}",
+            saved.id.0,
+            saved.taken_ms,
+            until_ms.unwrap_or(u64::MAX)
+        )
+    }
+
+    /// Changes of settings that close this topic to clients, together with those of the user.
+    ///
+    /// [`RESTORING_SETTING`] gets the value `SOURCE:PARTITIONS-WITH-SAVED-EPOCHS`.
+    #[must_use]
+    pub fn closing(
+        &self,
+        source: &str,
+        of_user: &[(String, Option<String>)],
+    ) -> BTreeMap<String, Option<String>> {
+        let mut changes = BTreeMap::from([(ACCEPTED_LOSS.to_owned(), None)]);
+        changes.extend(of_user.iter().cloned());
+        let value = format!("{source}:{}", self.partitions_with_saved_epochs);
+        changes.insert(RESTORING_SETTING.to_owned(), Some(value));
+        changes
+    }
+
+    /// [`Self::partitions_with_saved_epochs`] of the unfinished restore that has left `value` in [`RESTORING_SETTING`];
+    /// `None` if that has another source.
+    #[must_use]
+    pub fn continued(value: &str, source: &str) -> Option<u32> {
+        value.strip_prefix(source)?.strip_prefix(':')?.parse().ok()
+    }
+
+    /// Counts the partitions whose records can keep their epochs, given the epoch in which each partition is restored.
+    ///
+    /// The count begins at partition 0, and stops at the first whose epoch is not higher than those of its saved records.
+    pub fn with_later_epochs(epochs: impl IntoIterator<Item = u64>, saved: &SavedTopic) -> u32 {
+        let pairs = epochs.into_iter().zip(&saved.partitions);
+        let later = pairs.take_while(|(epoch, saved)| *epoch > saved.epoch.0);
+        u32::try_from(later.count()).unwrap_or(u32::MAX)
     }
 }
 
@@ -192,7 +249,15 @@ impl Backups {
 
     async fn set_offsets(&self, topic: &str, id: TopicId, changes: GroupOffsets) -> Result<(), ArchiveError> {
         for (group, offsets) in changes {
-            match self.groups.group(&group)?.reset_topic(topic, id, &offsets).await {
+            let handle = self.groups.group(&group)?;
+            let deadline = Instant::now() + self.timeout;
+            let mut result = handle.restore_topic(id, &offsets).await;
+            // Members give up the partitions of a closed topic, and dead ones lose them when their sessions end.
+            while matches!(result, Err(GroupError::NotEmpty)) && Instant::now() < deadline {
+                sleep(RELEASE_POLL).await;
+                result = handle.restore_topic(id, &offsets).await;
+            }
+            match result {
                 Err(GroupError::NotEmpty) => {
                     return Err(ArchiveError::GroupReads {
                         group,

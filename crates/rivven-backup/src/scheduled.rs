@@ -36,6 +36,7 @@ use crate::{
     backups::Backups,
     directory::layout::{Kind, Layout},
     error::ArchiveError,
+    loading::{self, report::LoadReport},
     manifest::{SavedTopic, TopicInfo},
     options::SaveOptions,
     progress::Progress,
@@ -53,10 +54,14 @@ const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 /// The records are saved to the directory `CLUSTER-node-N-records` in `config.backup.dir`. A failure shows as
 /// `backup-failed` in the status.
 ///
+/// A node that `rivven-node backup restore` has restored also loads the records of that backup into the cluster.
+///
 /// # Errors
 /// Fails if this function was already called for the node, or if the node has stopped.
 pub fn schedule(cluster: &Cluster, config: &ClusterConfig) -> Result<(), StartError> {
-    let backup = config.effective().backup;
+    let effective = config.effective();
+    let load = loading::start(cluster, &effective.data_dir.unwrap_or_default())?;
+    let backup = effective.backup;
     let has_records = backup.records == Some(true);
     let Some(dir) = backup
         .dir
@@ -97,6 +102,7 @@ pub fn schedule(cluster: &Cluster, config: &ClusterConfig) -> Result<(), StartEr
         note: has_records.then(|| note(BackupKind::Records)),
         failures,
         saves,
+        load,
     };
     cluster.tasks().spawn_loop("backup-records", schedule.run());
     Ok(())
@@ -116,6 +122,8 @@ struct Schedule {
     failures: Arc<LastFailures>,
     /// Time of the newest backup in the directory that is ready to be copied, in seconds since 1970.
     saves: watch::Sender<Option<u64>>,
+    /// Load of records after a restore of this node.
+    load: Option<Arc<LoadReport>>,
 }
 
 impl Schedule {
@@ -137,6 +145,10 @@ impl Schedule {
                 && let Some(taken_s) = found_s.take_if(|_| status.controller.is_some())
             {
                 note.store_found(&self.backups.kv, taken_s).await;
+            }
+            // The topics cannot be read yet, and the load may read the directory that a run would change.
+            if self.load.as_ref().is_some_and(|load| load.is_under_way()) {
+                continue;
             }
             let own = status
                 .backups

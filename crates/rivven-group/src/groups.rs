@@ -276,8 +276,12 @@ impl Group {
     pub async fn delete_offsets(&self, topic: &str, id: TopicId) -> Result<(), GroupError> {
         let range = KeyRange::prefix(record::topic_offsets_prefix(&self.name, id));
         let began = record::began_key(&self.name, topic);
-        self.while_unread(topic, id, vec![KvOp::DeleteRange { range }, KvOp::delete(began)])
-            .await
+        self.while_unread(
+            Some(topic),
+            id,
+            vec![KvOp::DeleteRange { range }, KvOp::delete(began)],
+        )
+        .await
     }
 
     /// Sets offsets in the topic with this name and id, by partition. The group may have members that read other topics.
@@ -286,6 +290,28 @@ impl Group {
     pub async fn reset_topic(
         &self,
         topic: &str,
+        id: TopicId,
+        offsets: &BTreeMap<u32, Offset>,
+    ) -> Result<(), GroupError> {
+        self.set_offsets(Some(topic), id, offsets).await
+    }
+
+    /// Like [`Self::reset_topic`], for a topic that is being restored. Members may subscribe to it, because the coordinator
+    /// takes its partitions from them meanwhile.
+    ///
+    /// Fails with [`GroupError::NotEmpty`] while a member still owns one of its partitions.
+    #[doc(hidden)]
+    pub async fn restore_topic(
+        &self,
+        id: TopicId,
+        offsets: &BTreeMap<u32, Offset>,
+    ) -> Result<(), GroupError> {
+        self.set_offsets(None, id, offsets).await
+    }
+
+    async fn set_offsets(
+        &self,
+        topic: Option<&str>,
         id: TopicId,
         offsets: &BTreeMap<u32, Offset>,
     ) -> Result<(), GroupError> {
@@ -301,15 +327,15 @@ impl Group {
         Ok(())
     }
 
-    /// Executes `ops` unless a member reads the topic.
-    async fn while_unread(&self, topic: &str, id: TopicId, ops: Vec<KvOp>) -> Result<(), GroupError> {
+    /// Executes `ops` unless a member owns a partition of the topic `id`, or subscribes to the name `topic`.
+    async fn while_unread(&self, topic: Option<&str>, id: TopicId, ops: Vec<KvOp>) -> Result<(), GroupError> {
         let kv = &self.link.kv;
         // Every write of a member replaces the key `active`, so its revision shows whether the members have changed.
         let active_key = record::active_key(&self.name);
         let active = kv.get(&active_key, Consistency::Linearizable).await?;
         let reads_topic = |member: &MemberInfo| {
             let mut owned = member.assignment.partitions.keys().chain(&member.revoking);
-            member.topics.iter().any(|name| name == topic)
+            member.topics.iter().any(|name| Some(name.as_str()) == topic)
                 || owned.any(|partition| partition.topic == Some(id))
         };
         if active.is_some() && self.describe().await?.iter().any(reads_topic) {

@@ -173,8 +173,8 @@ explain! {
             )
             remedy("use the release that made it, or a newer one"),
         Self::SameCluster { path, cluster } => RESTORE_SAME_CLUSTER(
-                "the backup {} is of cluster {cluster}, and so are these certificates: add \
-                 --keep-certificates if that cluster is lost, or make certificates for a new one with \
+                "the backup {} is of cluster {cluster}, and so are these certificates: restore \
+                 in place if that cluster is lost, or make certificates for a new one with \
                  `rivven-node cert init`",
                 path.display(),
             ),

@@ -36,6 +36,9 @@ const SESSION_LEASES: u32 = 5;
 /// Pause before a failed write is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
+/// Setting of `rivven-log` that closes a topic while it is being restored.
+const RESTORING_SETTING: &str = "x-rivven-restoring";
+
 /// Most nodes that a reply names.
 const MAX_NAMED_NODES: usize = 7;
 
@@ -223,9 +226,12 @@ fn default_session(map: &PartitionMap) -> Duration {
     session.clamp(*TIMEOUTS.start(), *TIMEOUTS.end())
 }
 
+/// Id and number of partitions of a topic. A topic that is being restored counts as absent, so that no member reads its
+/// offsets before the restore has set them.
 fn topic_in(map: &PartitionMap, name: &str) -> Option<(TopicId, u32)> {
     let topic = map.topic(name)?.get();
-    Some((topic.id, topic.partition_count()))
+    let is_open = topic.settings.get(RESTORING_SETTING).is_none();
+    is_open.then(|| (topic.id, topic.partition_count()))
 }
 
 fn active_nodes(map: &PartitionMap) -> Vec<NodeId> {

@@ -16,8 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// maintenance removes at most this many keys of deleted topics.
 const MAX_REMOVED: usize = 128;
 
-const RESTORING_REMEDY: &str =
-    "if `rivven-node backup restore` has ended, repeat that command, or delete the topic";
+const RESTORING_REMEDY: &str = "wait while a node or a command loads it. If `rivven-node backup restore` was interrupted, repeat that command, or \
+     delete the topic";
 
 /// Error of a call to a topic that is being restored.
 pub(super) fn restoring(topic: &str) -> Explanation {

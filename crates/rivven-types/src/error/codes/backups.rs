@@ -46,12 +46,12 @@ codes! {
         "the output file cannot be written" => "check permissions and free space",
     }
     RESTORE_SAME_CLUSTER = "restore-same-cluster", Conflict {
-        "the certificates belong to the cluster that the backup came from"
-            => "add `--keep-certificates`, or create a new cluster with `rivven-node cert init`",
+        "a program has asked for a new cluster, with the certificates of the backup's cluster"
+            => "restore in place, as `backup restore` does, or create new certificates",
     }
     RESTORE_OTHER_CLUSTER = "restore-other-cluster", Usage {
-        "`--keep-certificates` was given with the certificates of another cluster"
-            => "use the certificates of the backup's cluster, or leave the flag out",
+        "a restore in place was asked for, with the certificates of another cluster"
+            => "use the certificates of the backup's cluster, or restore into a new cluster",
     }
     BACKUP_INCOMPLETE = "backup-incomplete", Failed {
         "`backup save` could not save a state or a service, or no node that holds a partition has \
@@ -80,6 +80,7 @@ codes! {
     }
     RESTORE_UNFINISHED = "restore-unfinished", Conflict {
         "a restore into the data directory is running" => "wait until it has ended",
+        "a node that runs on the data directory has not taken the restore over" => "restart the node",
         "a restore into the data directory was interrupted"
             => "repeat `backup restore`. To start with an empty directory instead, delete the \
                 `.partial` files in it. Also delete the `.partial` files beside the directory whose names \

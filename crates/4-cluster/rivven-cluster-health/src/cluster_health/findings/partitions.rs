@@ -16,6 +16,9 @@ use crate::cluster_health::{
 
 const MIN_IN_SYNC: &str = "min-in-sync-replicas";
 
+/// Codes of the findings of a restored node that has records to load.
+const LOAD_FINDINGS: [&str; 2] = ["records-loading", "records-not-loaded"];
+
 pub(super) fn of(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     let findings = [
         leaderless(survey, group),
@@ -83,6 +86,17 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
 
 /// Completes the finding about a partition whose replicas all belong to data directories that the cluster has given up.
 fn after_restore(survey: &Survey, finding: HealthFinding, first: &ReplicaReport) -> HealthFinding {
+    let mut problems = survey.reports().flat_map(|(_, report)| &report.problems);
+    if let Some(load) = problems.find(|problem| LOAD_FINDINGS.contains(&problem.code.as_str())) {
+        let message = format!(
+            "The cluster was restored, and a topic serves again once its records are loaded. See the finding {}.",
+            load.code
+        );
+        return finding
+            .message(message)
+            .command("rivven-node status --watch")
+            .actions([]);
+    }
     let accept_loss = accept_loss(first);
     let message = format!(
         "The data directories that had {} in sync are gone, as after a restore. If the same nodes run again and still \
