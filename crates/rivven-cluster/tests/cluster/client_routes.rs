@@ -71,6 +71,15 @@ async fn a_follower_relays_with_the_permissions_and_the_name_of_the_client() {
     assert!(foreign.to_string().contains("lease-not-owned"), "{foreign}");
     let own = kv.grant_lease(TIMEOUT).await.unwrap();
     assert!(kv.lease(own, Consistency::Linearizable).await.unwrap().is_some());
+    let listed = kv.leases(None, 9, Consistency::Linearizable).await.unwrap();
+    assert!(listed.leases.iter().map(|lease| lease.id).eq([own]), "{listed:?}");
+    let foreign = kv
+        .lease_keys(lease, None, 9, Consistency::Linearizable)
+        .await
+        .unwrap_err();
+    assert!(foreign.to_string().contains("lease-not-owned"), "{foreign}");
+    let refused = kv.locks("", None, 9).await.unwrap_err();
+    assert!(refused.to_string().contains("key-not-granted"), "{refused}");
 
     nodes[0]
         .kv()

@@ -8,7 +8,8 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_cluster::{
-    Client, Cluster, Consistency, Election, ElectionGuard, Kv, KvTxn, Lock, LockGuard, keys::KvOp,
+    Client, Cluster, Consistency, Election, ElectionGuard, Kv, KvTxn, Lock, LockGuard,
+    keys::{KeyRange, KvCompare, KvOp, Lifetime},
     locks::ElectionWatch,
 };
 use tokio::{
@@ -40,6 +41,12 @@ async fn a_lock_has_one_holder_at_a_time_among_nodes_and_clients() {
     a_lock_can_be_taken_away(&nodes, &client).await;
     an_election_tells_who_leads(&nodes, &client).await;
     a_lease_is_kept_alive_until_it_is_revoked(&client).await;
+    for kv in [nodes[1].kv(), client.kv()] {
+        contenders_are_listed_with_their_values(&kv).await;
+        a_leader_publishes_a_new_value(&kv).await;
+        a_lease_names_its_keys_and_a_group_is_deleted_once_empty(&kv).await;
+    }
+    assert!(client.members().await.unwrap().into_keys().eq(1..=3));
     bad_input_is_refused(&nodes[0]).await;
     a_holder_that_hangs_is_the_first_to_know(&nodes).await;
     a_holder_whose_node_dies_loses_the_lock(&mut nodes).await;
@@ -65,6 +72,112 @@ async fn a_lease_is_kept_alive_until_it_is_revoked(client: &Client) {
         .unwrap();
     assert_eq!(error.code(), "lease-not-found");
     assert_eq!(kv.keep_alive(unkept).await.code(), "lease-not-found");
+}
+
+/// Locks below `seen/` as text, such as `seen/a: ann true`, and whether more follow.
+async fn listed(kv: &Kv, after: Option<&str>, limit: usize) -> (Vec<String>, bool) {
+    let listing = kv.locks("seen/", after, limit).await.unwrap();
+    let mut lines = Vec::new();
+    for lock in &listing.locks {
+        for contender in &lock.contenders {
+            let value = String::from_utf8_lossy(&contender.value);
+            lines.push(format!("{}: {value} {}", lock.name, contender.is_holder));
+        }
+    }
+    (lines, listing.more)
+}
+
+async fn contenders_are_listed_with_their_values(kv: &Kv) {
+    let lock = |name: &str, value: &'static str| kv.lock(name).with_ttl(LONG).with_value(value);
+    let ann = acquire(&lock("seen/a", "ann").shared()).await;
+    let bob = acquire(&lock("seen/a", "bob").counted(2)).await;
+    let other = acquire(&lock("seen/a@b", "cy")).await;
+    let writer = lock("seen/a", "dee");
+    let inspect = async {
+        let contenders = loop {
+            let contenders = writer.contenders().await.unwrap();
+            if contenders.len() == 3 {
+                break contenders;
+            }
+            sleep(SHORT / 100).await;
+        };
+        let limits: Vec<_> = contenders.iter().map(|contender| contender.max_holders).collect();
+        assert_eq!(limits, [None, Some(2), Some(1)]);
+        assert_eq!(contenders[1].token, bob.token());
+
+        // In a key, the `%40` of a name sorts before the `@` that ends a name.
+        let (first, more) = listed(kv, None, 1).await;
+        assert_eq!((first, more), (vec!["seen/a@b: cy true".to_owned()], true));
+        let (rest, more) = listed(kv, Some("seen/a@b"), 1).await;
+        assert_eq!(
+            rest,
+            ["seen/a: ann true", "seen/a: bob true", "seen/a: dee false"]
+        );
+        assert!(!more);
+        for guard in [ann, bob, other] {
+            guard.unlock().await.unwrap();
+        }
+    };
+    let (last, ()) = join!(acquire(&writer), inspect);
+    last.unlock().await.unwrap();
+    assert_eq!(listed(kv, None, 9).await, (Vec::new(), false));
+}
+
+async fn a_leader_publishes_a_new_value(kv: &Kv) {
+    let election = kv.election("address").with_ttl(LONG);
+    let guard = election.campaign("old").await.unwrap();
+    let before = election.candidates().await.unwrap().remove(0);
+    let mut watch = election.watch().unwrap();
+    assert_eq!(next(&mut watch).await.as_deref(), Some("old"));
+
+    guard.publish("new").await.unwrap();
+    assert_eq!(next(&mut watch).await.as_deref(), Some("new"));
+    assert!(!election.publish(guard.token() + 1, "foreign").await.unwrap());
+    let after = election.candidates().await.unwrap().remove(0);
+    assert_eq!(
+        (after.token, after.lease, &after.value[..]),
+        (before.token, before.lease, &b"new"[..])
+    );
+
+    kv.revoke_lease(after.lease.unwrap()).await.unwrap();
+    assert_eq!(guard.publish("late").await.unwrap_err().code(), "lock-lost");
+    assert_eq!(election.leader().await.unwrap(), None);
+}
+
+async fn a_lease_names_its_keys_and_a_group_is_deleted_once_empty(kv: &Kv) {
+    let current = Consistency::Linearizable;
+    let lease = kv.grant_lease(LONG).await.unwrap();
+    kv.put("group", "x").await.unwrap();
+    for key in ["group/1", "group/2"] {
+        kv.put_for(key, "x", Lifetime::Lease(lease)).await.unwrap();
+    }
+    let leases = kv.leases(None, usize::MAX, current).await.unwrap().leases;
+    let found = leases.iter().find(|found| found.id == lease).unwrap();
+    assert!(
+        (1..=found.ttl_ms).contains(&found.remaining_ms.unwrap()),
+        "{found:?}"
+    );
+    let keys = kv
+        .lease_keys(lease, Some("group/1"), 9, current)
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(keys.keys, ["group/2"]);
+    let listing = kv
+        .keys(&KeyRange::prefix("group/"), None, 1, current)
+        .await
+        .unwrap();
+    assert_matches!(&listing.entries[..], [(_, entry)] if entry.value.is_empty() && listing.more);
+
+    let delete = KvTxn::new()
+        .when(KvCompare::prefix_empty("group/"))
+        .then(KvOp::delete("group"));
+    assert!(!kv.txn(delete.clone()).await.unwrap().succeeded);
+    assert!(kv.remove("group/1").await.unwrap().existed);
+    kv.revoke_lease(lease).await.unwrap();
+    assert_eq!(kv.lease_keys(lease, None, 9, current).await.unwrap(), None);
+    assert!(kv.txn(delete).await.unwrap().succeeded);
+    assert!(!kv.remove("group").await.unwrap().existed);
 }
 
 async fn contenders_take_turns(nodes: &[Cluster], client: &Client) {

@@ -16,7 +16,7 @@ use crate::{
     cli::{
         args::{AskArgs, ChangeArgs, duration},
         failure::Failure,
-        output::{Output, joined, table},
+        output::{Output, joined, or_dash, table},
         runtime::block_on,
     },
     client::ClientError,
@@ -28,6 +28,8 @@ const ANSWER_TIME: Duration = Duration::from_secs(15);
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {
     /// List the members of the cluster and their roles, as the Raft leader sees them.
+    ///
+    /// The role `client` gets only their states and addresses.
     List {
         #[command(flatten)]
         ask: AskArgs,
@@ -223,15 +225,21 @@ fn not_revoked(node: NodeId) -> Failure {
 
 fn show_members(ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
     let is_wide = out.is_wide();
-    let (view, certificates) = ask.ask(async |client| {
-        let view = client.send(ops::Membership).await?;
+    let found = ask.ask(async |client| {
+        let view = match client.send(ops::Membership).await {
+            Err(error) if error.code() == codes::ROLE_NOT_ALLOWED => return Ok(None),
+            view => view?,
+        };
         // The members are shown even if their certificates cannot be read.
         let certificates = match is_wide {
             true => client.send(ops::Certificates::default()).await.ok(),
             false => None,
         };
-        Ok((view, certificates))
+        Ok(Some((view, certificates)))
     })?;
+    let Some((view, certificates)) = found else {
+        return show_addresses(ask, out);
+    };
     if out.json(&view) {
         return Ok(());
     }
@@ -249,6 +257,26 @@ fn show_members(ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
         None => out.line("next     nothing is left to do"),
     }
     show_waits(&view.waits, out);
+    Ok(())
+}
+
+/// Shows the members as the role `client` may read them.
+fn show_addresses(ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
+    let body = ask.ask(async |client| client.send(ops::Members::default()).await)?;
+    if out.json(&body) {
+        return Ok(());
+    }
+    let mut table = table(["NODE", "STATE", "GOSSIP ADDRESS", "HTTP API"]);
+    for member in body.members {
+        let api_address = or_dash(member.api_address);
+        table.add_row([
+            member.node_id.to_string(),
+            member.state,
+            member.address,
+            api_address,
+        ]);
+    }
+    out.table(table);
     Ok(())
 }
 

@@ -1,14 +1,11 @@
 //! `rivven-node kv lease`: leases, which delete their keys when nobody renews them.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use clap::{Args, Subcommand};
 use rivven_cluster::{
     Consistency, Kv,
-    keys::{KeyRange, KvLease, LeaseId},
+    keys::{KvLease, LeaseId},
 };
 use rivven_types::codes;
 use serde::Serialize;
@@ -19,14 +16,11 @@ use crate::{
     cli::{
         args::duration,
         failure::Failure,
-        output::{Output, table},
+        output::{Output, or_dash, printable, table},
         runtime::block_on,
     },
     signal::Stop,
 };
-
-/// Number of keys per request of `list`.
-const PAGE: usize = 1_000;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LeaseCommand {
@@ -48,9 +42,15 @@ pub(crate) enum LeaseCommand {
     },
     /// End a lease, and delete its keys.
     Revoke(LeaseArgs),
-    /// Show a lease.
-    Show(LeaseArgs),
-    /// List the leases that have keys.
+    /// Show a lease, with the time that it has left.
+    Show {
+        #[command(flatten)]
+        lease: LeaseArgs,
+        /// Print its keys too.
+        #[arg(long)]
+        keys: bool,
+    },
+    /// List the leases. A client that is restricted to some keys sees only its own.
     List(ConnectArgs),
 }
 
@@ -68,7 +68,10 @@ pub(crate) struct LeaseArgs {
 struct LeaseBody {
     id: u64,
     ttl_ms: u64,
+    remaining_ms: Option<u64>,
     keys: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_names: Option<Vec<String>>,
 }
 
 impl From<KvLease> for LeaseBody {
@@ -76,7 +79,9 @@ impl From<KvLease> for LeaseBody {
         Self {
             id: lease.id.0,
             ttl_ms: lease.ttl_ms,
+            remaining_ms: lease.remaining_ms,
             keys: lease.keys,
+            key_names: None,
         }
     }
 }
@@ -104,14 +109,21 @@ pub(super) fn run(command: LeaseCommand, out: &mut Output) -> Result<(), Failure
             out.line(format_args!("lease {id} has ended"));
             Ok(())
         }
-        LeaseCommand::Show(LeaseArgs { id, connection }) => {
-            let found = block_on(with_kv(&connection, async |kv| find(&kv, id).await))?;
-            show(vec![found.into()], out);
+        LeaseCommand::Show { lease, keys } => {
+            let found = block_on(with_kv(&lease.connection, async |kv| {
+                describe(&kv, lease.id, keys).await
+            }))?;
+            show(vec![found], out);
             Ok(())
         }
         LeaseCommand::List(connection) => {
-            let leases = block_on(with_kv(&connection, async |kv| list(&kv).await))?;
-            show(leases, out);
+            let leases = block_on(with_kv(&connection, async |kv| {
+                Ok(kv
+                    .leases(None, usize::MAX, Consistency::Linearizable)
+                    .await?
+                    .leases)
+            }))?;
+            show(leases.into_iter().map(LeaseBody::from).collect(), out);
             Ok(())
         }
     }
@@ -119,11 +131,24 @@ pub(super) fn run(command: LeaseCommand, out: &mut Output) -> Result<(), Failure
 
 async fn find(kv: &Kv, id: u64) -> Result<KvLease, Failure> {
     let found = kv.lease(LeaseId(id), Consistency::Linearizable).await?;
-    found.ok_or_else(|| {
-        let cause = format!("there is no lease {id}, or it has expired");
-        let remedy = "create one with `rivven-node kv lease grant`";
-        Failure::new(codes::LEASE_NOT_FOUND, cause).with_remedy(remedy)
-    })
+    found.ok_or_else(|| no_such_lease(id))
+}
+
+async fn describe(kv: &Kv, id: u64, with_keys: bool) -> Result<LeaseBody, Failure> {
+    let mut body = LeaseBody::from(find(kv, id).await?);
+    if with_keys {
+        let found = kv
+            .lease_keys(LeaseId(id), None, usize::MAX, Consistency::Linearizable)
+            .await?;
+        body.key_names = Some(found.ok_or_else(|| no_such_lease(id))?.keys);
+    }
+    Ok(body)
+}
+
+fn no_such_lease(id: u64) -> Failure {
+    let cause = format!("there is no lease {id}, or it has expired");
+    let remedy = "create one with `rivven-node kv lease grant`";
+    Failure::new(codes::LEASE_NOT_FOUND, cause).with_remedy(remedy)
 }
 
 /// Renews a lease several times per time to live.
@@ -147,42 +172,24 @@ async fn keep(args: &LeaseArgs, once: bool, out: &mut Output) -> Result<(), Fail
     .await
 }
 
-/// Leases of all keys.
-async fn list(kv: &Kv) -> Result<Vec<LeaseBody>, Failure> {
-    let mut range = KeyRange::all();
-    let mut revision = None;
-    let mut ids = BTreeSet::new();
-    loop {
-        let page = kv
-            .range(&range, revision, PAGE, Consistency::Linearizable)
-            .await?;
-        revision = Some(page.revision);
-        for (_, entry) in &page.entries {
-            ids.extend(entry.lease.map(|lease| lease.0));
-        }
-        match page.entries.last() {
-            Some((key, _)) if page.more => range = range.after(key),
-            _ => break,
-        }
-    }
-    let mut leases = Vec::new();
-    for id in ids {
-        // One that has ended meanwhile is left out.
-        let lease = kv.lease(LeaseId(id), Consistency::Stale).await?;
-        leases.extend(lease.map(LeaseBody::from));
-    }
-    Ok(leases)
-}
-
 fn show(leases: Vec<LeaseBody>, out: &mut Output) {
     let body = LeasesBody { leases };
     if out.json(&body) {
         return;
     }
-    let mut table = table(["LEASE", "TIME TO LIVE", "KEYS"]);
-    for lease in body.leases {
-        let ttl = format!("{:?}", Duration::from_millis(lease.ttl_ms));
-        table.add_row([lease.id.to_string(), ttl, lease.keys.to_string()]);
+    let time = |ms| format!("{:?}", Duration::from_millis(ms));
+    let mut table = table(["LEASE", "TIME TO LIVE", "KEYS", "REMAINING"]);
+    for lease in &body.leases {
+        table.add_row([
+            lease.id.to_string(),
+            time(lease.ttl_ms),
+            lease.keys.to_string(),
+            or_dash(lease.remaining_ms.map(time)),
+        ]);
     }
     out.table(table);
+    for keys in body.leases.iter().filter_map(|lease| lease.key_names.as_ref()) {
+        out.line("");
+        keys.iter().for_each(|key| out.line(printable(key)));
+    }
 }

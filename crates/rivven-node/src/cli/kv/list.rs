@@ -4,10 +4,11 @@ use clap::Args;
 use comfy_table::Table;
 use rivven_admin::internal::{KeyBody, ListingBody};
 use rivven_cluster::{
-    Consistency,
+    Consistency, KvEntry,
     keys::{KeyRange, KvListing},
 };
 use rivven_types::internal::shell_option;
+use serde::Serialize;
 
 use super::{
     connection::{ConnectArgs, with_kv},
@@ -15,7 +16,7 @@ use super::{
 };
 use crate::cli::{
     failure::Failure,
-    output::{Output, printable, table},
+    output::{Output, printable, remark, table},
     runtime::block_on,
 };
 
@@ -42,11 +43,44 @@ pub(crate) struct ListArgs {
     /// List the keys as they were at this revision. Default: the current revision.
     #[arg(long, value_name = "REVISION")]
     revision: Option<u64>,
+    /// Fetch no values, and print each key on a line of its own.
+    #[arg(long)]
+    keys_only: bool,
     /// Print one line of JSON for each key, with the value in base64.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     connection: ConnectArgs,
+}
+
+/// Key in JSON.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum EntryBody<'a> {
+    WithValue(KeyBody),
+    WithoutValue {
+        key: &'a str,
+        create_revision: u64,
+        mod_revision: u64,
+        version: u64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        lease: Option<u64>,
+    },
+}
+
+impl ListArgs {
+    fn body<'a>(&self, key: &'a str, entry: &KvEntry) -> EntryBody<'a> {
+        match self.keys_only {
+            true => EntryBody::WithoutValue {
+                key,
+                create_revision: entry.create_revision,
+                mod_revision: entry.mod_revision,
+                version: entry.version,
+                lease: entry.lease.map(|lease| lease.0),
+            },
+            false => EntryBody::WithValue(KeyBody::new(key, entry)),
+        }
+    }
 }
 
 pub(super) fn list(args: &ListArgs, out: &mut Output) -> Result<(), Failure> {
@@ -60,29 +94,47 @@ pub(super) fn list(args: &ListArgs, out: &mut Output) -> Result<(), Failure> {
         let mut rows = Rows::new();
         loop {
             let left = args.limit - count;
-            let page = kv.page(&range, revision, left, Consistency::Linearizable).await?;
+            let page = match args.keys_only {
+                true => {
+                    kv.page_of_keys(&range, revision, left, Consistency::Linearizable)
+                        .await?
+                }
+                false => kv.page(&range, revision, left, Consistency::Linearizable).await?,
+            };
             let next = page
                 .entries
                 .last()
                 .filter(|_| page.more && page.entries.len() < left);
-            let bodies = page.entries.iter().map(|(key, entry)| KeyBody::new(key, entry));
+            let bodies = page.entries.iter().map(|(key, entry)| args.body(key, entry));
             if args.json {
                 bodies.for_each(|body| out.json_line(&body));
             } else if out.is_json() {
                 out.json_page(&without_entries(&page), (count, bodies), next.is_none());
+            } else if args.keys_only {
+                page.entries.iter().for_each(|(key, _)| out.line(printable(key)));
             } else {
                 rows.add(&page, out);
             }
             count += page.entries.len();
             let Some((last, _)) = next.filter(|_| !out.is_lost()) else {
-                if !args.json && !out.is_json() {
+                let is_text = !args.json && !out.is_json();
+                if is_text && !args.keys_only {
                     rows.finish(&page, count, out);
+                } else if is_text && let Some(hint) = continuation(&page) {
+                    remark(&format!("there are more keys; {hint}"));
                 }
                 return Ok(());
             };
             (range, revision) = (range.after(last), Some(page.revision));
         }
     }))
+}
+
+/// Says how to list the keys after `page`, if there are any.
+fn continuation(page: &KvListing) -> Option<String> {
+    let (last, _) = page.entries.last().filter(|_| page.more)?;
+    let after = printable(&shell_option("--after", last));
+    Some(format!("continue with {after} --revision {}", page.revision))
 }
 
 const fn without_entries(page: &KvListing) -> ListingBody {
@@ -126,9 +178,8 @@ impl Rows {
         let keys = if count == 1 { "key" } else { "keys" };
         let rest = if page.more { "; there are more" } else { "" };
         out.line(format_args!("{count} {keys} at revision {revision}{rest}"));
-        if let Some((last, _)) = page.entries.last().filter(|_| page.more) {
-            let after = printable(&shell_option("--after", last));
-            out.line(format_args!("continue with {after} --revision {revision}"));
+        if let Some(hint) = continuation(page) {
+            out.line(hint);
         }
     }
 }

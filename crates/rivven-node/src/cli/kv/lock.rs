@@ -1,17 +1,18 @@
 //! `rivven-node lock` and `election`: hold a lock, or lead, while a command runs.
 
 mod child;
+mod contenders;
 
 use std::{collections::BTreeMap, process::Command, time::Duration};
 
-use clap::Args;
+use clap::{Args, value_parser};
 use rivven_cluster::{ElectionGuard, Kv, LockGuard, WriteError, locks::LockError};
 use rivven_types::codes;
 use serde::Serialize;
 
-use self::child::Child;
 #[cfg(unix)]
 pub(crate) use self::child::run_if_keeper;
+use self::{child::Child, contenders::Kind};
 use super::{ConnectArgs, shown, with_kv};
 use crate::{
     cli::{
@@ -60,25 +61,52 @@ pub(crate) struct HoldArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LockArgs {
-    /// Name of the lock: letters, digits and `.-_:/`.
-    name: String,
+    /// Name of the lock: letters, digits and `.-_:/@+`.
+    #[arg(required_unless_present = "list")]
+    name: Option<String>,
+    /// Hold the lock beside any number of other shared holders, but never beside an exclusive one.
+    #[arg(long)]
+    shared: bool,
+    /// Hold the lock as one of at most this many holders.
+    #[arg(long, value_name = "N", conflicts_with = "shared", value_parser = value_parser!(u32).range(1..))]
+    holders: Option<u32>,
+    /// Value that --show and --list print for this contender. Default: the name of this machine.
+    #[arg(long, value_name = "TEXT")]
+    value: Option<String>,
+    /// Print who holds the lock and who waits, and exit.
+    #[arg(long, conflicts_with_all = ["shared", "holders", "value", "wait", "command"])]
+    show: bool,
+    /// Like --show, for all locks whose names begin with NAME.
+    #[arg(long, conflicts_with_all = ["show", "shared", "holders", "value", "wait", "command"])]
+    list: bool,
     #[command(flatten)]
     hold: HoldArgs,
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ElectionArgs {
-    /// Name of the election: letters, digits and `.-_:/`.
-    name: String,
+    /// Name of the election: letters, digits and `.-_:/@+`.
+    #[arg(required_unless_present = "list")]
+    name: Option<String>,
     /// Value that others can read while this candidate leads, such as its address. Default: the name of this machine.
     #[arg(long, value_name = "TEXT")]
     value: Option<String>,
     /// Print the current leader, and exit.
     #[arg(long, conflicts_with_all = ["value", "wait", "command"])]
     show: bool,
-    /// Print each new leader, until Ctrl-C.
+    /// Print each new leader and each new value, until Ctrl-C.
     #[arg(long, conflicts_with_all = ["show", "value", "wait", "command"])]
     watch: bool,
+    /// Print the leader and the waiting candidates of all elections whose names begin with NAME, and exit.
+    #[arg(long, conflicts_with_all = ["show", "watch", "value", "wait", "command"])]
+    list: bool,
+    /// Replace the value of the leader that has the token --fencing-token, and exit.
+    #[arg(long, value_name = "TEXT", requires = "fencing_token",
+        conflicts_with_all = ["list", "show", "watch", "value", "wait", "command"])]
+    publish: Option<String>,
+    /// Token of the leader, for --publish. The command of the leader has it in RIVVEN_FENCING_TOKEN.
+    #[arg(long, value_name = "TOKEN", requires = "publish")]
+    fencing_token: Option<u64>,
     #[command(flatten)]
     hold: HoldArgs,
 }
@@ -128,9 +156,22 @@ impl Held {
 
 /// Runs a command while this process holds the lock. Ends with the exit code of the command.
 pub(crate) fn lock(args: &LockArgs, out: &mut Output) -> Result<(), Failure> {
-    let LockArgs { name, hold } = args;
+    let name = args.name.as_deref().unwrap_or_default();
+    let hold = &args.hold;
+    if args.list {
+        return contenders::list(Kind::Lock, name, &hold.connection, out);
+    }
+    if args.show {
+        return contenders::show_lock(name, &hold.connection, out);
+    }
+    let value = value_or_host(args.value.as_deref());
     run(name, hold, out, async |kv| {
-        let lock = kv.lock(name).with_ttl(hold.ttl);
+        let lock = kv.lock(name).with_ttl(hold.ttl).with_value(value.clone());
+        let lock = match args.holders {
+            Some(holders) => lock.counted(holders),
+            None if args.shared => lock.shared(),
+            None => lock,
+        };
         let guard = match hold.wait {
             Some(Duration::ZERO) => lock.try_lock().await?,
             _ => Some(lock.lock().await?),
@@ -141,15 +182,18 @@ pub(crate) fn lock(args: &LockArgs, out: &mut Output) -> Result<(), Failure> {
 
 /// Runs a command while this process leads, or shows who does.
 pub(crate) fn election(args: &ElectionArgs, out: &mut Output) -> Result<(), Failure> {
-    let ElectionArgs {
-        name, value, hold, ..
-    } = args;
-    if args.show || args.watch {
-        return block_on(leaders(args, out));
+    let name = args.name.as_deref().unwrap_or_default();
+    let hold = &args.hold;
+    if args.list {
+        return contenders::list(Kind::Election, name, &hold.connection, out);
     }
-    let value = value
-        .clone()
-        .unwrap_or_else(|| gethostname::gethostname().to_string_lossy().into_owned());
+    if args.show || args.watch {
+        return block_on(leaders(name, args, out));
+    }
+    if let Some((value, token)) = args.publish.as_ref().zip(args.fencing_token) {
+        return publish(name, token, value, &hold.connection, out);
+    }
+    let value = value_or_host(args.value.as_deref());
     run(name, hold, out, async |kv| {
         let election = kv.election(name).with_ttl(hold.ttl);
         if hold.wait == Some(Duration::ZERO) && election.leader().await?.is_some() {
@@ -157,6 +201,40 @@ pub(crate) fn election(args: &ElectionArgs, out: &mut Output) -> Result<(), Fail
         }
         Ok(Some(Held::Election(election.campaign(value.clone()).await?)))
     })
+}
+
+fn value_or_host(value: Option<&str>) -> String {
+    value.map_or_else(
+        || gethostname::gethostname().to_string_lossy().into_owned(),
+        str::to_owned,
+    )
+}
+
+/// Replaces the value of the leader with `token`.
+fn publish(
+    name: &str,
+    token: u64,
+    value: &str,
+    connection: &ConnectArgs,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    connection.announce();
+    let is_published = block_on(with_kv(connection, async |kv| {
+        Ok(kv.election(name).publish(token, value.to_owned()).await?)
+    }))?;
+    if !is_published {
+        let cause = format!("no candidate with token {token} leads {name}, and nothing was changed");
+        return Err(Failure::new(codes::LOCK_LOST, cause).with_remedy("stop, then join the election again"));
+    }
+    let body = LeaderBody {
+        value: Some(value.to_owned()),
+        token: Some(token),
+    };
+    out.done(
+        &body,
+        format_args!("{} leads with token {token}", shown(value.as_bytes())),
+    );
+    Ok(())
 }
 
 /// Acquires with `acquire`, which returns `None` if it does not wait for another holder. Then runs the command, and releases.
@@ -284,10 +362,10 @@ async fn supervise(child: &mut Child, mut keeps_background: bool, stop: &mut Sto
     ended
 }
 
-async fn leaders(args: &ElectionArgs, out: &mut Output) -> Result<(), Failure> {
+async fn leaders(name: &str, args: &ElectionArgs, out: &mut Output) -> Result<(), Failure> {
     let mut stop = Stop::listen_with_deadline()?;
     with_kv(&args.hold.connection, async |kv| {
-        let election = kv.election(&args.name);
+        let election = kv.election(name);
         if args.show {
             show(election.leader().await?, out);
             return Ok(());

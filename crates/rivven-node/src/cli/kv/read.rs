@@ -1,6 +1,6 @@
 //! `rivven-node kv get` and `watch`.
 
-use clap::Args;
+use clap::{Args, builder::NonEmptyStringValueParser};
 use comfy_table::Table;
 use rivven_admin::internal::{ChangesBody, KeyBody};
 use rivven_cluster::{
@@ -40,6 +40,9 @@ pub(crate) struct WatchArgs {
     /// Prefix of the keys. Default: all keys.
     #[arg(default_value = "")]
     prefix: String,
+    /// Watch only this key, and not the others that begin with it.
+    #[arg(long, value_name = "KEY", conflicts_with = "prefix", value_parser = NonEmptyStringValueParser::new())]
+    key: Option<String>,
     /// First revision to print. Default: the one after the current revision.
     #[arg(long, value_name = "REVISION")]
     from: Option<u64>,
@@ -90,7 +93,7 @@ pub(super) fn add_entries(table: &mut Table, entries: &[(String, KvEntry)], is_w
 }
 
 pub(super) async fn watch(args: WatchArgs, out: &mut Output) -> Result<(), Failure> {
-    let range = KeyRange::prefix(args.prefix);
+    let range = args.key.map_or(KeyRange::prefix(args.prefix), KeyRange::key);
     let mut stop = Stop::listen_with_deadline()?;
     let client = connect(&args.connection).await?;
     let kv = client.kv().with_timeout(args.connection.timeout);

@@ -32,6 +32,8 @@ const MAX_INPUT: u64 = 8 << 20;
 pub(crate) struct TxnArgs {
     /// Operations, each in quotes: "put KEY VALUE", "delete KEY", "delete-prefix PREFIX", "get KEY" or "list PREFIX".
     ///
+    /// "put-keep-lease KEY VALUE" is a put that keeps the lease or the time to live of the key.
+    ///
     /// Give `-` instead to read the operations from standard input, one per line.
     ///
     /// The setting `transaction-operations` limits their number, by default to 128.
@@ -39,10 +41,11 @@ pub(crate) struct TxnArgs {
     /// If a key contains spaces, put both the key and the value in quotes of their own: 'put "my key" "a b"'.
     #[arg(required = true, value_name = "OPERATION")]
     operations: Vec<String>,
-    /// Condition: "KEY exists", "KEY absent", "KEY = VALUE", "KEY != VALUE" or "KEY at REVISION". May be repeated.
+    /// Condition: "KEY exists", "KEY absent", "KEY = VALUE", "KEY != VALUE", "KEY at REVISION", "KEY lease ID", "PREFIX
+    /// empty" or "PREFIX count < N". May be repeated.
     ///
     /// The operations are executed only if all conditions hold. "KEY at REVISION" holds if the last change of the key
-    /// was at that revision.
+    /// was at that revision. "count" compares the number of keys that begin with PREFIX, by =, !=, < or >.
     #[arg(long = "if", value_name = "CONDITION", allow_hyphen_values = true)]
     conditions: Vec<String>,
     /// Operation to execute instead if a condition does not hold. May be repeated. Without --else, the command fails in

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use clap::{Args, builder::NonEmptyStringValueParser};
 use rivven_cluster::{
     Consistency, KvTxn, Swap,
-    keys::{KeyRange, KvOp, KvOpResult, LeaseId, Lifetime, MAX_VALUE_BYTES},
+    keys::{KeyRange, KvOp, KvOpResult, KvRemoved, LeaseId, Lifetime, MAX_VALUE_BYTES},
 };
 use rivven_types::{codes, internal::shell_option};
 use serde::Serialize;
@@ -32,6 +32,14 @@ struct ChangedKey<'a> {
     revision: u64,
 }
 
+/// Deleted key, for `-o json`.
+#[derive(Serialize)]
+struct DeletedKey<'a> {
+    key: &'a str,
+    revision: u64,
+    existed: bool,
+}
+
 /// Result of a deletion by prefix, for `-o json`.
 #[derive(Serialize)]
 struct Deleted {
@@ -50,6 +58,9 @@ pub(crate) struct PutArgs {
     /// Delete the key when this lease ends, see `kv lease`.
     #[arg(long, value_name = "ID", conflicts_with = "ttl")]
     lease: Option<u64>,
+    /// Keep the lease or the time to live that the key has. Otherwise the new value replaces these too.
+    #[arg(long, conflicts_with_all = ["ttl", "lease"])]
+    keep_lease: bool,
     #[command(flatten)]
     condition: ConditionArgs,
     #[command(flatten)]
@@ -95,6 +106,7 @@ pub(super) fn put(args: PutArgs, out: &mut Output) -> Result<(), Failure> {
     let lifetime = match (args.ttl, args.lease) {
         (Some(ttl), _) => Lifetime::Ttl(millis(ttl)),
         (None, Some(lease)) => Lifetime::Lease(LeaseId(lease)),
+        (None, None) if args.keep_lease => Lifetime::Keep,
         (None, None) => Lifetime::Unlimited,
     };
     let revision = block_on(write_once(&args.connection, async |kv| {
@@ -121,15 +133,36 @@ pub(super) fn delete(args: DeleteArgs, out: &mut Output) -> Result<(), Failure> 
     if let Some(prefix) = prefix {
         return delete_prefix(&prefix, confirm.as_deref(), &connection, out);
     }
-    let key = key.unwrap_or_default();
-    let revision = block_on(write_once(&connection, async |kv| match if_revision {
-        Some(_) => swapped(&key, kv.swap(&*key, if_revision, None).await?),
-        None => Ok(kv.delete(&*key).await?),
+    let key = key.as_deref().unwrap_or_default();
+    let deleted = block_on(write_once(&connection, async |kv| {
+        if if_revision.is_some() {
+            let revision = swapped(key, kv.swap(key, if_revision, None).await?)?;
+            let existed = true;
+            return Ok(DeletedKey {
+                key,
+                revision,
+                existed,
+            });
+        }
+        let KvRemoved {
+            revision, existed, ..
+        } = kv.remove(key).await?;
+        Ok(DeletedKey {
+            key,
+            revision,
+            existed,
+        })
     }))?;
-    if !out.json(&ChangedKey { key: &key, revision }) {
+    if !out.json(&deleted) {
+        let state = if deleted.existed {
+            "is deleted"
+        } else {
+            "did not exist"
+        };
         out.line(format_args!(
-            "{} is deleted as of revision {revision}",
-            printable(&key)
+            "{} {state} as of revision {}",
+            printable(key),
+            deleted.revision
         ));
     }
     Ok(())
@@ -144,12 +177,12 @@ fn delete_prefix(
     connection.announce();
     // Below feature level 10, the cluster would delete its own keys too.
     let parts = KeyRange::prefix(prefix).deletable_parts();
-    // Counting fetches the values, and only a user who has not confirmed yet sees the count.
+    // Only a user who has not confirmed yet sees the count.
     let counted = if confirm == Some(prefix) { 1 } else { MAX_COUNTED };
     let found = block_on(with_kv(connection, async |kv| {
         let mut pages = Vec::new();
         for part in &parts {
-            pages.push(kv.range(part, None, counted, Consistency::Linearizable).await?);
+            pages.push(kv.keys(part, None, counted, Consistency::Linearizable).await?);
         }
         Ok(pages)
     }))?;

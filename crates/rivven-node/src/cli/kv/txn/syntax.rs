@@ -3,7 +3,7 @@
 //! A key is a word, or in quotes. A value is the rest of the text, with its spaces. Quotes around it are removed only if
 //! the key has quotes too: after a bare key they may belong to the value, as in JSON, so such a text is refused.
 
-use rivven_cluster::keys::{CompareTarget, Comparison, KeyRange, KvCompare, KvOp};
+use rivven_cluster::keys::{CompareTarget, Comparison, KeyRange, KvCompare, KvOp, LeaseId, Lifetime};
 use rivven_types::codes;
 
 use crate::cli::failure::Failure;
@@ -16,13 +16,14 @@ const MAX_REPEATED: usize = 80;
 
 const OPERATIONS: Wrong = Wrong {
     cause: "is not an operation",
-    remedy: "write \"put KEY VALUE\", \"delete KEY\", \"delete-prefix PREFIX\", \"get KEY\" or \"list PREFIX\", with \
-             quotes around a key that has spaces",
+    remedy: "write \"put KEY VALUE\", \"put-keep-lease KEY VALUE\", \"delete KEY\", \"delete-prefix PREFIX\", \
+             \"get KEY\" or \"list PREFIX\", with quotes around a key that has spaces",
 };
 const CONDITIONS: Wrong = Wrong {
     cause: "is not a condition",
-    remedy: "write \"KEY exists\", \"KEY absent\", \"KEY = VALUE\", \"KEY != VALUE\" or \"KEY at REVISION\", with \
-             quotes around a key that has spaces",
+    remedy: "write \"KEY exists\", \"KEY absent\", \"KEY = VALUE\", \"KEY != VALUE\", \"KEY at REVISION\", \
+             \"KEY lease ID\", \"PREFIX empty\" or \"PREFIX count < N\" (also =, != and >), \
+             with quotes around a key that has spaces",
 };
 const UNCLEAR_QUOTES: Wrong = Wrong {
     cause: "does not say whether the quotes belong to the value",
@@ -117,7 +118,7 @@ impl Syntax {
         let key = self.key(rest.ok_or(OPERATIONS)?, OPERATIONS)?;
         let is_alone = key.rest.is_none_or(|rest| rest.trim().is_empty());
         Ok(match verb.to_ascii_lowercase().as_str() {
-            "put" => {
+            verb @ ("put" | "put-keep-lease") => {
                 let value = key.rest.ok_or(OPERATIONS)?;
                 // Nobody sees the spaces at the end of a line.
                 if is_line && self == Self::Quoted && !key.is_quoted && value.trim_end() != value {
@@ -132,7 +133,15 @@ impl Syntax {
                     return Err(UNCLEAR_LINES);
                 }
                 let value = self.value(value, key.is_quoted)?;
-                KvOp::put(key.name, value)
+                KvOp::Put {
+                    key: key.name,
+                    value: value.into(),
+                    lifetime: if verb == "put" {
+                        Lifetime::Unlimited
+                    } else {
+                        Lifetime::Keep
+                    },
+                }
             }
             "delete" if is_alone => KvOp::delete(key.name),
             "get" if is_alone => KvOp::get(key.name),
@@ -164,6 +173,9 @@ impl Syntax {
                 KvCompare::new(name, CompareTarget::Value(Comparison::NotEqual, value))
             }
             "at" => KvCompare::mod_revision(name, value.trim().parse().map_err(|_| CONDITIONS)?),
+            "lease" => KvCompare::lease(name, LeaseId(value.trim().parse().map_err(|_| CONDITIONS)?)),
+            "empty" if value.trim().is_empty() => KvCompare::prefix_empty(name),
+            "count" => KvCompare::new(name, key_count(value).ok_or(CONDITIONS)?),
             _ => return Err(CONDITIONS),
         })
     }
@@ -221,6 +233,20 @@ impl Syntax {
             _ => Ok(text.to_owned()),
         }
     }
+}
+
+/// Parses the rest of a condition `PREFIX count`, such as `< 3`.
+fn key_count(text: &str) -> Option<CompareTarget> {
+    let signs = [
+        ("=", Comparison::Equal),
+        ("!=", Comparison::NotEqual),
+        ("<", Comparison::Less),
+        (">", Comparison::Greater),
+    ];
+    signs.into_iter().find_map(|(sign, how)| {
+        let count = text.trim().strip_prefix(sign)?.trim_start().parse().ok()?;
+        Some(CompareTarget::KeyCount(how, count))
+    })
 }
 
 /// Whether `text` begins with a quote that word processors put in place of a plain one.
@@ -325,6 +351,13 @@ mod tests {
             (r#""a" = "b c""#, Some(KvCompare::value("a", "b c"))),
             ("a at 7", Some(KvCompare::mod_revision("a", 7))),
             (r#"a != "b""#, None),
+            ("a lease 7", Some(KvCompare::lease("a", LeaseId(7)))),
+            ("a/ empty", Some(KvCompare::prefix_empty("a/"))),
+            ("a/ count =0", Some(KvCompare::prefix_empty("a/"))),
+            ("a/ count > 0", Some(KvCompare::prefix_not_empty("a/"))),
+            ("a/ count <= 3", None),
+            ("a/ count 3", None),
+            ("'' empty", None),
             ("a at x", None),
             ("a exists now", None),
             ("a", None),
