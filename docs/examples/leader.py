@@ -1,8 +1,8 @@
 """Elects a leader, which writes the key `report` under its fencing token. All copies watch that key.
 
-    RIVVEN_TOKEN=... python3 leader.py NAME http://127.0.0.1:9640 [URL ...]
+    SSL_CERT_FILE=ca.pem RIVVEN_TOKEN=... python3 leader.py NAME https://node1:9640 https://node2:9640 ...
 
-For https://, set SSL_CERT_FILE to the ca.pem of the cluster.
+On a node's own machine, http://127.0.0.1:9640 works too.
 """
 
 import base64
@@ -32,7 +32,7 @@ def say(text: str) -> None:
     os.write(1, f"{text}\n".encode())
 
 
-def send(method: str, path: str, body: str = "", timeout: float = 3, tries: int = sys.maxsize) -> Any:
+def send(method: str, path: str, body: str = "", timeout: float = 4, tries: int = sys.maxsize) -> Any:
     """Tries the nodes in turn. Every request of this program may be executed twice."""
     for _ in range(tries):
         node = NODES[0]
@@ -82,7 +82,7 @@ def watch() -> NoReturn:
     resume = ""
     while True:
         # A node sends at least a comment every 15 s.
-        with send("GET", f"/v1/watch?prefix=report{resume}", timeout=20) as lines:
+        with send("GET", f"/v1/watch?key=report{resume}", timeout=20) as lines:
             node, event = lines.url.partition("/v1/")[0], {}
             try:
                 for line in lines:

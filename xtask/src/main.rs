@@ -14,7 +14,7 @@ const CHECKS: &str = "xtask-checks";
 const PROGRAMS: [(&str, &str); 3] = [
     (
         "xtask-scenarios",
-        "cluster-test census sim backups kubernetes systemd tutorial first-year python-example openapi browser generated-clients",
+        "cluster-test census sim backups kubernetes systemd tutorial first-year python-example openapi browser generated-clients tooz",
     ),
     ("xtask-bench", "bench"),
     ("xtask-fuzz", "fuzz"),

@@ -5,6 +5,7 @@ pub(crate) mod browser;
 pub(crate) mod clients;
 pub(crate) mod example;
 pub(crate) mod openapi;
+pub(crate) mod tooz;
 
 use std::{path::Path, time::Duration};
 

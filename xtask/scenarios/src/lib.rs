@@ -54,6 +54,8 @@ enum Command {
     Backups(drills::backups::Args),
     /// Generate clients for Go and Python from the OpenAPI document, and run them. Needs Python, Java and micromamba.
     GeneratedClients,
+    /// Run the tests of the Python library tooz over HTTPS against three nodes. Needs Python and user namespaces.
+    Tooz,
     /// Check the page of a node in Chromium, and save screenshots. Needs Python, chromium and certutil.
     Browser,
     /// Run docs/examples/leader.py against three nodes, with faults.
@@ -78,6 +80,7 @@ pub fn run(root: &Path) -> Result<bool> {
         Command::Backups(args) => drills::backups::main(root, &args),
         Command::GeneratedClients => http_api::clients::main(root).map(|()| true),
         Command::Browser => http_api::browser::main(root).map(|()| true),
+        Command::Tooz => http_api::tooz::main(root).map(|()| true),
         Command::PythonExample => http_api::example::main(root).map(|()| true),
         Command::Openapi(args) => http_api::openapi::main(root, args).map(|()| true),
     }

@@ -1,6 +1,7 @@
 //! Python packages below the target directory, and `cargo xtask python`, which checks the Python files.
 
 use std::{
+    env,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -11,6 +12,9 @@ use crate::program;
 
 const RUFF: &str = "ruff==0.17.8";
 const MYPY: &str = "mypy==2.5.0";
+
+/// Library for which `cargo xtask tooz` has a driver. mypy checks the driver against its types.
+pub const TOOZ: &str = "tooz==9.2.0";
 
 /// File without type annotations, which follows the text of a specification.
 const UNTYPED: &str = "crates/rivven-hashring/spec/vectors.py";
@@ -80,9 +84,10 @@ fn install(package: &str, dir: &Path) -> Result<()> {
 
 /// Checks the format, the lints and the types of all Python files of the repository.
 pub fn check(root: &Path, args: Args) -> Result<()> {
-    let (Some(ruff), Some(mypy)) = (
+    let (Some(ruff), Some(mypy), Some(tooz)) = (
         Package::install(root, RUFF, args)?,
         Package::install(root, MYPY, args)?,
+        Package::install(root, TOOZ, args)?,
     ) else {
         return Ok(());
     };
@@ -102,6 +107,7 @@ pub fn check(root: &Path, args: Args) -> Result<()> {
     ] {
         let mut words = line.split(' ');
         let mut command = package.module(words.next().unwrap_or_default());
+        command.env("PYTHONPATH", env::join_paths([package.dir(), tooz.dir()])?);
         command.env("MYPY_CACHE_DIR", mypy.0.join("cache"));
         let status = command.args(words).args(&files).current_dir(root).status()?;
         ensure!(status.success(), "`{line}` has failed");

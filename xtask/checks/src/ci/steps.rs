@@ -276,6 +276,7 @@ const PEERS: &[Row] = &[
     ("hiqlite-clippy", "clippy --manifest-path xtask/hiqlite/Cargo.toml --target-dir target/hiqlite -- --deny warnings"),
     ("openapi", "xtask openapi --require"),
     ("generated-clients", "xtask generated-clients"),
+    ("tooz", "xtask tooz"),
     ("browser", "xtask browser"),
 ];
 
