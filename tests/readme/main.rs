@@ -132,14 +132,15 @@ fn the_configuration_of_the_settings_page_is_the_promised_one_and_is_accepted() 
 }
 
 #[test]
-fn the_configuration_of_the_readme_is_the_one_that_the_drills_install() {
-    let shown = blocks("README.md", "yaml").concat();
-    rivven_cluster::ClusterConfig::from_yaml_str(&shown, "node1.yaml").unwrap();
-    // The page passes the certificates with a flag, and writes the files in a loop.
-    let installed = shown
-        .replace("  tls_dir: certs/node-1\n", "")
-        .replace("node_id: 1", "node_id: $id");
-    assert!(read("docs/operating/install.md").contains(&format!("<<END\n{installed}END\n")));
+fn the_first_commands_of_the_readme_are_those_that_the_drills_run() {
+    let shown = blocks("README.md", "text").concat();
+    let install = read("docs/operating/install.md");
+    for command in [
+        "rivven-node init --host node1 --nodes 3",
+        "rivven-node join --host node",
+    ] {
+        assert!(shown.contains(command) && install.contains(command), "{command}");
+    }
 }
 
 #[test]

@@ -162,6 +162,16 @@ async fn join_tokens_require_an_issuer_and_a_valid_lifetime() {
     node.wait_ready(TIMEOUT).await.unwrap();
     let code = node.join_token(0, HOUR).await.unwrap_err().code().to_owned();
     assert_eq!(code, "join-token-not-made");
+    node.shutdown().await;
+
+    // A lone node calls itself 127.0.0.1, where no other host finds it.
+    let mut config = issuing(&nodes, 1);
+    config.bind_address.set_ip(std::net::Ipv4Addr::UNSPECIFIED.into());
+    config.advertise_address = None;
+    config.raft.peers.clear();
+    let node = Cluster::start(config).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
+    assert_eq!(node.join_token(4, HOUR).await.unwrap_err().code(), "no-address");
 }
 
 async fn joined(token: &JoinToken, dir: &Path) -> Result<(), JoinError> {

@@ -15,7 +15,7 @@ use rivven_transport::identity::{
     write_cluster,
 };
 
-use crate::support::{LIMIT, cluster, fails, options, prints, program, snapshot, until};
+use crate::support::{LIMIT, cluster, fails, join, options, prints, program, snapshot, until};
 
 /// Node with a valid configuration, in which each test breaks something.
 struct Fixture {
@@ -226,10 +226,8 @@ fn certificates_are_never_overwritten() {
 fn a_token_that_is_none_and_an_issuer_that_is_not_there_are_named() {
     let fixture = Fixture::new();
     let out = fixture.harness.dir().join("joined");
-    // Standard input is empty.
-    for token in ["token", "rivven-join-aaaa", "-"] {
-        let mut join = program(["cert", "join", token, "--out"]);
-        fails(join.arg(&out), 2, "join-token-unreadable");
+    for token in ["token", "rivven-join-aaaa", ""] {
+        fails(&mut join(token, &out), 2, "join-token-unreadable");
     }
     assert!(!out.exists(), "an invalid token creates no directory");
     let admin = fixture.config().admin.address.to_string();

@@ -22,6 +22,7 @@ mod drills;
 mod explain;
 mod exposure;
 mod finalize;
+mod first_day;
 mod founding;
 #[cfg(target_os = "linux")]
 mod full_disk;

@@ -53,7 +53,6 @@ fn the_commands_of_the_page_on_streams_work_in_order() {
 
 #[test]
 fn the_commands_of_the_pages_by_task_work_in_order() {
-    run("install.md", &["cert init", "config check"]);
     let shown = run("scale.md", &["member list", "member remove"]);
     assert!(shown.contains("nothing was changed"), "{shown}");
     run("upgrade.md", &["feature list"]);
@@ -75,7 +74,16 @@ fn the_commands_of_the_pages_by_task_work_in_order() {
 
 #[test]
 fn the_commands_of_the_pages_on_credentials_work_in_order() {
-    run("certificates.md", &["cert join -", "cert renew", "openssl"]);
+    run(
+        "certificates.md",
+        &[
+            "cert init",
+            "config check",
+            "rivven-node join",
+            "cert renew",
+            "openssl",
+        ],
+    );
     run("revoke.md", &["gossip-keys rotate"]);
     let shown = run("secure.md", &["token revoke"]);
     assert!(

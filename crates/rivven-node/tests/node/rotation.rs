@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     security::guide::remedy,
-    support::{LIMIT, curl, fails, options, prints, program, ready, until},
+    support::{LIMIT, curl, fails, join, options, prints, program, ready, until},
 };
 
 /// Cluster of three nodes. Each node, a client and an operator have copies of their files, as on other machines.
@@ -166,7 +166,9 @@ impl Fixture {
     async fn join(&mut self, id: NodeId) -> NodeProcess {
         let token = prints(&mut self.command(&format!("cert join-token --node {id}")));
         let dir = self.machine(&format!("node-{id}"));
-        prints(program(["cert", "join", token.trim(), "--out"]).arg(&dir));
+        let home = dir.with_extension("home");
+        let mut join = join(&token, &home);
+        prints(join.arg("--set").arg(format!("tls_dir={}", dir.display())));
         let mut node = self.harness.outsider(id, &format!("joined-{id}"), &dir).unwrap();
         node.start().unwrap();
         ready(&node).await;

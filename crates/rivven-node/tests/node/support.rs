@@ -23,7 +23,8 @@ pub(crate) fn program<S: AsRef<OsStr>>(args: impl IntoIterator<Item = S>) -> Com
     command
         .args(args)
         .stdin(Stdio::null())
-        .env("RIVVEN_CONTEXTS", "/dev/null");
+        .env("RIVVEN_CONTEXTS", "/dev/null")
+        .env("RIVVEN_HOME", concat!(env!("CARGO_TARGET_TMPDIR"), "/no-node"));
     for name in [
         "COLUMNS",
         "RIVVEN_LOG",
@@ -33,6 +34,16 @@ pub(crate) fn program<S: AsRef<OsStr>>(args: impl IntoIterator<Item = S>) -> Com
     ] {
         command.env_remove(name);
     }
+    command
+}
+
+/// Command `join` with `token`, which waits for the issuer. It writes the certificate to `tls` in `home`.
+pub(crate) fn join(token: &str, home: &Path) -> Command {
+    let file = home.with_extension("token");
+    std::fs::create_dir_all(home.parent().unwrap()).unwrap();
+    std::fs::write(&file, token).unwrap();
+    let mut command = program(["join", "--host", "127.0.0.1", "--wait", "1m", "--token-file"]);
+    command.arg(file).env("RIVVEN_HOME", home);
     command
 }
 

@@ -22,8 +22,7 @@ use crate::cli::{
     args::duration,
     failure::Failure,
     home::{Home, pending::PendingJoin},
-    name,
-    output::{Output, joined, remark},
+    output::{Output, joined, remark, shown},
     paths,
     runtime::block_on,
     typed::read_text,
@@ -86,10 +85,10 @@ pub(crate) fn run(args: &JoinArgs, out: &mut Output) -> Result<(), Failure> {
         "has_certificate": is_certified,
     }));
     if keeps_config {
-        out.line(format_args!("{} is kept as it was", home.config_file().display()));
+        out.line(format_args!("{} is kept as it was", shown(&home.config_file())));
     }
     if keeps_certificate {
-        let dir = tls_dir.display();
+        let dir = shown(&tls_dir);
         out.line(format_args!(
             "the certificate is kept too; for a new key, delete {dir} and repeat the command"
         ));
@@ -100,10 +99,10 @@ pub(crate) fn run(args: &JoinArgs, out: &mut Output) -> Result<(), Failure> {
             "{issuers} does not answer yet, so the node gets its certificate when it starts"
         ));
     }
-    let start = name::in_commands(how_to_start(&home));
+    let start = how_to_start(&home);
     out.line(format_args!(
         "node {node} is set up in {}; {start}",
-        home.dir.display()
+        shown(&home.dir)
     ));
     Ok(())
 }

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     signals::hang_up,
-    support::{prints, program, until},
+    support::{join, prints, program, until},
 };
 
 /// Longest time from the end of a remedy until the stolen credential is of no use.
@@ -72,9 +72,9 @@ impl Fixture {
                 let id = JoinToken::parse(&token).unwrap().id();
                 self.run(&remedy.replace("ID", &id.to_string()));
                 let dir = self.files.path().join("revoked");
-                let join = || refusal(program(["cert", "join", &token, "--out"]).arg(&dir));
-                let ended = until_refused(async || join().as_deref() == Some("join-token-unknown")).await;
-                has_few_attempts(program(["cert", "join", &token, "--out"]).arg(&dir)).await;
+                let refused = || refusal(&mut join(&token, &dir));
+                let ended = until_refused(async || refused().as_deref() == Some("join-token-unknown")).await;
+                has_few_attempts(&mut join(&token, &dir)).await;
                 ended
             }
             ["cert" | "token", "revoke", .., name] => {

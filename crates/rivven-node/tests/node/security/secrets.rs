@@ -17,7 +17,7 @@ use super::{
     refusal,
     thief::{ASKED, OTHER},
 };
-use crate::support::{curl, fails, prints, program, ready};
+use crate::support::{self, curl, fails, prints, program, ready};
 
 /// Does everything that the guide says of each secret.
 pub(super) async fn check(fixture: &mut Fixture) {
@@ -146,8 +146,8 @@ impl Fixture {
     async fn use_join_token(&mut self, what: &str) {
         let join = |token: &str, name: &str| {
             let dir = self.files.path().join(name);
-            let refused = refusal(program(["cert", "join", token, "--out"]).arg(&dir));
-            refused.map_or(Ok(dir), Err)
+            let refused = refusal(&mut support::join(token, &dir));
+            refused.map_or(Ok(dir.join("tls")), Err)
         };
         match what {
             "to join the cluster as the node that it names" => {

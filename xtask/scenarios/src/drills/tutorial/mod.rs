@@ -53,7 +53,14 @@ const STEPS: &[Step] = &[
     Page("the job moves", &["tick 1 by", "is dead", "another node counts"]),
     Page("write the service", &[]),
     Page("build", &[VERSION]),
-    PageTwice("certificates and configuration"),
+    Page("set up three hosts", &["node 2 is set up", "node 3 is set up"]),
+    PageTwice("a certificate for the operator"),
+    Script(
+        "a repetition keeps the authority",
+        r#"said=$(ssh node1 "$TICKER init --host node1" 2>&1) || true
+        echo "$said" | grep already-set-up
+        ssh node1 cat ticker/ca/ca.pem | cmp - operator-me/ca.pem"#,
+    ),
     Page("start three hosts", &["survives 1 more", VERSION, "\"count\":"]),
     Script("a command over TCP", "ticker kv get ticks --carrier tcp"),
     Page("kill a node", &["\"count\":", "DEGRADED", "exit code 1"]),
