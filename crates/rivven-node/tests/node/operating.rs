@@ -123,6 +123,8 @@ fn the_commands_of_the_page_on_keys_work_in_order() {
         "deleted 1 key\n",
         "token ",
         "10.0.0.7 leads with token ",
+        "holds, shared",
+        "10.0.0.8 leads with token ",
     ];
     for line in lines {
         assert!(shown.contains(line), "{line}: {shown}");
