@@ -46,9 +46,10 @@ fn the_five_lines_of_the_readme_produce_and_consume() {
 #[test]
 fn the_commands_of_the_page_on_streams_work_in_order() {
     let shown = run("streams.md", &["produce", "group reset", "topic trim", "curl"]);
-    for text in ["ann=pizza\n", "lag 3", r#""value":"soup""#] {
+    for text in ["ann=pizza\n", "lag 3", r#"{"committed":1}"#] {
         assert!(shown.contains(text), "{text}: {shown}");
     }
+    assert_eq!(shown.matches(r#""value":"soup""#).count(), 1, "{shown}");
 }
 
 #[test]
