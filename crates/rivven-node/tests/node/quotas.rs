@@ -3,14 +3,14 @@
 use std::{collections::BTreeMap, fs, time::Duration};
 
 use rivven_admin::internal::{ConfigureBody, Json, ops};
-use rivven_cluster::{Client, WriteError};
+use rivven_cluster::{Client, ClusterConfig, WriteError};
 use rivven_node::harness::Harness;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
 };
 
-use crate::support::{cluster, connect, until};
+use crate::support::{cluster, connect, program, said, until};
 
 /// Quotas of the test: small, so that it takes a moment to use them up.
 const QUOTAS: [(&str, u64); 5] = [
@@ -95,6 +95,24 @@ async fn a_client_at_its_quota_costs_others_neither_space_nor_time() {
         fill(async |_| kv.open_session(minute).await).await,
         "session-quota"
     );
+    // The command would open a session of its own.
+    let config = ClusterConfig::from_yaml_file(&harness.node(1).unwrap().spec().config).unwrap();
+    let mut delete = program([
+        "kv",
+        "delete",
+        "other",
+        "--server",
+        &config.bind_address.to_string(),
+    ]);
+    delete
+        .arg("--tls-dir")
+        .arg(harness.dir().join("tls/client-greedy"));
+    let delete = async || {
+        let (text, exit) = said(delete.output()?);
+        anyhow::ensure!(exit == Some(0), text);
+        Ok(())
+    };
+    until("a key is deleted", delete).await;
     assert_eq!(fill(async |_| kv.grant_lease(minute).await).await, "lease-quota");
     let put = async |key| kv.put(format!("greedy/{key}"), "v").await;
     assert_eq!(fill(put).await, "key-quota");

@@ -63,13 +63,22 @@ pub(crate) async fn with_kv<T>(
 }
 
 /// Like [`with_kv`], but each write is repeated until its outcome is known, and applied once.
+///
+/// That takes a session. A client at its quota of sessions must still be able to free its keys and leases, so `write` then
+/// runs again without one, and its outcome may stay unknown.
 pub(super) async fn write_once<T>(
     connection: &ConnectArgs,
-    write: impl AsyncFnOnce(Kv) -> Result<T, Failure>,
+    write: impl AsyncFnOnce(Kv) -> Result<T, Failure> + Clone,
 ) -> Result<T, Failure> {
     connection.announce();
     let client = connect(connection).await?;
-    let result = write(client.kv_exactly_once().with_timeout(connection.timeout)).await;
+    let without_session = write.clone();
+    let result = match write(client.kv_exactly_once().with_timeout(connection.timeout)).await {
+        Err(refused) if refused.code() == codes::SESSION_QUOTA.as_str() => {
+            without_session(client.kv().with_timeout(connection.timeout)).await
+        }
+        result => result,
+    };
     client.shutdown().await;
     result
 }
