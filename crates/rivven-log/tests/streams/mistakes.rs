@@ -8,6 +8,7 @@ use std::{
 
 use rivven_cluster::{
     ClusterConfig, HealthState, NodeId, TopicSpec,
+    duties::MetadataOnly,
     membership::{MemberChange, MemberOptions},
     offline::{self, RestoreMode, Signer},
 };
@@ -110,6 +111,23 @@ async fn a_partition_whose_stores_are_all_missing_waits_until_one_returns() {
         rig.whole(20).await;
         check(&log, 0..20).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn first_stores_lack_nothing_of_a_topic_that_is_older() {
+    let mut rig = LogNodes::start_wrapped(3, false, |_| {}, |_, _| MetadataOnly).await;
+    rig.stores.clear();
+    let spec = TopicSpec::new(1).replication_factor(3);
+    rig.any().partitions().create_topic("log", spec).await.unwrap();
+    for node in 1..=3 {
+        rig.stop(node).await;
+        rig.boot(node).await;
+        rig.wait_ready().await;
+    }
+    rig.whole(0).await;
+    let log = open(&rig, TIMEOUT).await;
+    append(&log, 0..5).await;
+    check(&log, 0..5).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
