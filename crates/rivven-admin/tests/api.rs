@@ -26,6 +26,8 @@ use serde::de::DeserializeOwned;
 mod coordination;
 #[path = "api/listings.rs"]
 mod listings;
+#[path = "api/locks.rs"]
+mod locks;
 #[path = "api/long_poll.rs"]
 mod long_poll;
 #[path = "api/partitions.rs"]
@@ -36,6 +38,8 @@ mod protocol;
 mod slow_watches;
 #[path = "api/snapshot.rs"]
 mod snapshot;
+#[path = "api/time_limits.rs"]
+mod time_limits;
 #[path = "api/traces.rs"]
 mod traces;
 
@@ -66,6 +70,10 @@ impl Api {
         configure(&mut config);
         *rig.config_mut(1) = config;
         let cluster = rig.start_all().await.remove(0);
+        Self::of(rig, cluster, metrics)
+    }
+
+    fn of(rig: Rig, cluster: Cluster, metrics: Option<MetricsRecorder>) -> Self {
         let token = AdminToken::from_random([3; TOKEN_BYTES]);
         let options = AdminOptions {
             token: token.clone(),

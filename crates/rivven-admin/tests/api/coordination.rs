@@ -240,7 +240,15 @@ async fn leases(admin: Caller<'_>) {
     admin.ok(&format!("PUT /v1/kv/leased?lease={lease}"), "").await;
     admin.ok(&format!("POST /v1/leases/{lease}"), "").await;
     let state = admin.ok(&format!("GET /v1/leases/{lease}"), "").await;
-    assert_eq!(state, json!({ "lease": lease, "ttl_ms": 600_000, "keys": 1 }));
+    let remaining = &state["remaining_ms"];
+    assert!(
+        remaining.as_u64().is_some_and(|ms| (1..=600_000).contains(&ms)),
+        "{state}"
+    );
+    let expected = json!({
+        "lease": lease, "ttl_ms": 600_000, "remaining_ms": remaining, "keys": 1, "key_names": ["leased"], "more": false,
+    });
+    assert_eq!(state, expected);
     admin.ok(&format!("DELETE /v1/leases/{lease}"), "").await;
     admin.refused("GET /v1/kv/leased", "", "404 key-not-found").await;
     for request in [
@@ -346,6 +354,7 @@ async fn few_keys(admin: Caller<'_>) {
     few.ok("POST /v1/txn", allowed).await;
     for txn in [
         json!({ "compare": [{ "key": "t", "exists": true }] }),
+        json!({ "compare": [{ "key": "r", "prefix_count": 0 }] }),
         json!({ "then": [{ "get": { "prefix": "r" } }] }),
         json!({ "then": [{ "delete": { "prefix": "w" } }] }),
         json!({ "otherwise": [{ "put": { "key": "r/1", "value": "" } }] }),
@@ -356,9 +365,18 @@ async fn few_keys(admin: Caller<'_>) {
     let foreign = admin.lease().await;
     few.ok(&format!("POST /v1/locks/own?lease={own}"), "").await;
     few.ok(&format!("GET /v1/leases/{own}"), "").await;
+    let listed = few.ok("GET /v1/leases", "").await["leases"].take();
+    assert_eq!((&listed[0]["lease"], &listed[1]), (&own, &Value::Null));
+    assert_eq!(
+        few.ok("GET /v1/locks?prefix=own", "").await["locks"][0]["name"],
+        "own"
+    );
+    assert_eq!(few.ok("GET /v1/members", "").await["members"][0]["node_id"], 1);
     for request in [
         "DELETE /v1/kv?prefix=r/",
         "GET /v1/locks/a",
+        "GET /v1/locks",
+        "GET /v1/watch?key=t",
         "POST /v1/elections/own?lease=1",
         "DELETE /v1/locks/a?lease=1",
     ] {

@@ -97,18 +97,12 @@ impl QueuePage {
         let found = kind
             .list(&call.kv(), prefix, after, page_size(self.limit))
             .await?;
-        let sizes = found
-            .locks
-            .iter()
-            .map(|lock| lock.contenders.iter().map(bytes_of).sum());
-        let count = fitting(sizes);
-        let more = found.more || count < found.locks.len();
-        let locks = found.locks.into_iter().take(count);
+        let locks = found.locks.into_iter();
         Ok(LocksBody {
             locks: locks
                 .map(|lock| queue_body(lock.name, &lock.contenders))
                 .collect(),
-            more,
+            more: found.more,
         })
     }
 }
