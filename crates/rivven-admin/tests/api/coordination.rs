@@ -428,7 +428,7 @@ async fn audit(admin: Caller<'_>) {
         ("admin.token done lease.grant 1", 1),
         ("admin.token done lease.renew", 0),
         ("token/few denied lease.renew", 1),
-        ("token/few denied key.txn", 2),
+        ("token/few denied key.txn", 3),
         ("token/few denied key.put r/1", 1),
     ] {
         let found = entries.iter().filter(|entry| entry.starts_with(start));

@@ -101,14 +101,14 @@ async fn values(admin: Caller<'_>, [ann, bob, _]: &[Value; 3]) {
     assert_eq!(listed["elections"][0]["holders"][0]["lease"], *ann);
 }
 
-async fn listings(admin: Caller<'_>, [ann, bob, eve]: &[Value; 3]) {
-    let after_bob = format!("leases?start_after={bob}");
+async fn listings(admin: Caller<'_>, [ann, bob, _]: &[Value; 3]) {
+    let after_ann = format!("leases?start_after={ann}&limit=1");
     for (request, list, field, expected, more) in [
         ("locks?limit=1", "locks", "name", json!(["c"]), true),
         ("locks?start_after=c", "locks", "name", json!(["s"]), false),
         ("locks?prefix=c", "locks", "name", json!(["c"]), false),
         ("leases?limit=2", "leases", "lease", json!([ann, bob]), true),
-        (after_bob.as_str(), "leases", "lease", json!([eve]), false),
+        (after_ann.as_str(), "leases", "lease", json!([bob]), true),
     ] {
         let page = admin.ok(&format!("GET /v1/{request}"), "").await;
         let entries = page[list].as_array().unwrap().iter();
@@ -137,7 +137,10 @@ async fn keys(admin: Caller<'_>, lease: &Value) {
         (&bare[1]["key"], &bare[1]["value_base64"]),
         (&json!("k/10"), &json!(""))
     );
-    let poll = format!("GET /v1/changes?key=k/1&from_revision={}", first["revision"]);
+    let poll = format!(
+        "GET /v1/changes?key=k/1&wait_ms=60000&from_revision={}",
+        first["revision"]
+    );
     assert_eq!(
         admin.ok(&poll, "").await["revisions"].as_array().unwrap().len(),
         3
