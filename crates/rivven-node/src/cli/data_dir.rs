@@ -6,3 +6,4 @@ pub(super) mod members;
 pub(super) mod owner;
 pub(crate) mod recover;
 pub(crate) mod reset;
+pub(crate) mod staged;

@@ -226,8 +226,7 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
     (
         "backup restore",
         &[
-            "backup restore /mnt/backups --config node1.yaml --keep-certificates",
-            "backup restore /mnt/backups",
+            "backup restore /mnt/backups --config /etc/rivven/node.yaml",
             "backup restore /mnt/backups orders --as orders-old --until 2026-12-24T18:00",
         ],
     ),

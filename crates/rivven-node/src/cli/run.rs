@@ -10,6 +10,7 @@ mod loopback;
 #[cfg(unix)]
 mod open_files;
 mod reload;
+mod restart;
 
 use std::{path::Path, time::Duration};
 
@@ -31,9 +32,13 @@ use tokio::{
 };
 use tracing::{error, info, warn};
 
-use self::reload::Reload;
+use self::{
+    reload::Reload,
+    restart::{Ending, RestoreWatch},
+};
 use super::{
     args::{RunArgs, host::HostNode},
+    data_dir::staged,
     failure::{Failure, unusable_token},
     output::Output,
     runtime::block_on,
@@ -64,13 +69,13 @@ pub(crate) fn run(args: &RunArgs, setup: Setup<'_>, out: &mut Output) -> Result<
     let setup: Setup<'_> = if args.bare { Box::new(|_| Ok(())) } else { setup };
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     let arenas = glibc::limit_arenas();
-    block_on(async {
+    let ending = block_on(async {
         let mut stop = Stop::listen()?;
         let hangup = Hangup::listen()?;
         let (loaded, sections) = config::load_with_sections(args)?;
         if args.print_config {
             config::show(&App::build(&loaded, sections, setup)?, out);
-            return Ok(());
+            return Ok(Ending::Stopped);
         }
         let replace_filter = log::start(args.log_format, loaded.log.as_deref())?;
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -93,7 +98,7 @@ pub(crate) fn run(args: &RunArgs, setup: Setup<'_>, out: &mut Output) -> Result<
         tokio::select! {
             biased;
             obtained = Box::pin(first_certificate::obtain(&config)) => obtained?,
-            _ = stop.requested() => return Ok(()),
+            _ = stop.requested() => return Ok(Ending::Stopped),
         }
         #[cfg(unix)]
         open_files::raise_limit();
@@ -101,11 +106,15 @@ pub(crate) fn run(args: &RunArgs, setup: Setup<'_>, out: &mut Output) -> Result<
         let config = config.effective();
         let prepared = Prepared { config, app, metrics };
         Box::pin(serve(prepared, stop, reload, &Lifecycle::default())).await
-    })
+    })?;
+    match ending {
+        Ending::Stopped => Ok(()),
+        Ending::Restored => Err(restart::again()),
+    }
 }
 
 /// Runs the node until it is to stop or has failed. The program's own loops and tasks report their failure to `own`.
-async fn serve(node: Prepared, mut stop: Stop, reload: Reload, own: &Lifecycle) -> Result<(), Failure> {
+async fn serve(node: Prepared, mut stop: Stop, reload: Reload, own: &Lifecycle) -> Result<Ending, Failure> {
     let Prepared { config, app, metrics } = node;
     // Ports are bound before anything is written, so that a port in use leaves no files behind.
     let needs_tls = !config.admin.address.ip().is_loopback() && !config.admin.insecure;
@@ -114,6 +123,7 @@ async fn serve(node: Prepared, mut stop: Stop, reload: Reload, own: &Lifecycle) 
     let local_admin = loopback::bind_beside(&admin).await;
     let addresses = (address(&admin), address(&health));
     let data_dir = config.data_dir.clone().unwrap_or_default();
+    staged::take_over(&data_dir)?;
     let token_file = std::path::absolute(token_path(&data_dir))?;
     let mut activity = format!("it opens and checks the data in {}", data_dir.display());
     if app.has_slow_values() {
@@ -146,7 +156,7 @@ async fn serve(node: Prepared, mut stop: Stop, reload: Reload, own: &Lifecycle) 
         .spawn_loop("reload", reload.run(startup.clone(), token_file.clone()));
 
     let Some(cluster) = start(app.launch(config.clone(), Some(own.clone())), &mut stop).await? else {
-        return Ok(());
+        return Ok(Ending::Stopped);
     };
     if let Err(error) = HostNode::new(&config, cluster.local_addr()).write(&token_file) {
         warn!(%error, "host.json was not written, so commands such as `kv` need a certificate on this machine");
@@ -181,8 +191,10 @@ async fn serve(node: Prepared, mut stop: Stop, reload: Reload, own: &Lifecycle) 
     );
     let mut supervisor = Supervisor::from_env();
     supervisor.started(&cluster);
-    let result = wait_for_stop(&cluster, own, &mut stop, &mut supervisor).await;
-    supervisor.stopping();
+    let result = wait_for_stop(&cluster, own, &mut stop, &mut supervisor, &data_dir).await;
+    if !matches!(result, Ok(Ending::Restored)) {
+        supervisor.stopping();
+    }
     // The API serves until the node has handed over its work, so that pending requests are answered.
     shut_down(&cluster, &mut stop).await;
     stopping.send_replace(true);
@@ -232,14 +244,16 @@ pub fn trim_allocator() {
     glibc::trim();
 }
 
-/// Waits for a request to stop, for a failed liveness check, or for the failure of one of the program's `own` tasks.
+/// Waits for a request to stop, for a restore, for a failed liveness check, or for the failure of one of the program's `own` tasks.
 async fn wait_for_stop(
     cluster: &Cluster,
     own: &Lifecycle,
     stop: &mut Stop,
     supervisor: &mut Supervisor,
-) -> Result<(), Failure> {
+    data_dir: &Path,
+) -> Result<Ending, Failure> {
     let node = cluster.lifecycle();
+    let mut restore = RestoreWatch::new(data_dir);
     let cause = loop {
         tokio::select! {
             biased;
@@ -247,7 +261,7 @@ async fn wait_for_stop(
             failure = own.failed() => break failure.to_string(),
             cause = stop.requested() => {
                 info!(cause, "stopping");
-                return Ok(());
+                return Ok(Ending::Stopped);
             }
             () = tokio::time::sleep(LIVENESS_PERIOD) => {}
         }
@@ -255,6 +269,10 @@ async fn wait_for_stop(
             break format!("{} ({})", check.detail, check.name);
         }
         supervisor.alive(cluster);
+        if restore.poll() {
+            info!("restarting with a restored backup");
+            return Ok(Ending::Restored);
+        }
     };
     error!(cause, "the node has failed");
     let cause = format!("the node has failed: {cause}");

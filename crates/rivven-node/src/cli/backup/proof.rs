@@ -1,10 +1,10 @@
 //! [`ProofArgs`]: decides which authority must have signed a backup that is restored.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use rivven_backup::Selection;
-use rivven_types::{codes, internal::ShellCommand};
+use rivven_types::codes;
 
 use crate::cli::{
     args::origin::OriginArgs, failure::Failure, kv::connection::ConnectArgs, runtime::block_on,
@@ -37,29 +37,27 @@ impl ProofArgs {
         Ok(())
     }
 
-    /// Authority for a restore into a stopped node. A node that keeps its certificates falls back to its own.
-    pub(crate) fn for_node(&self, keeps_certificates: bool) -> Result<OriginArgs, Failure> {
-        if !keeps_certificates && self.any_signer {
-            return Ok(OriginArgs { ca: None });
-        }
-        if keeps_certificates || self.origin.ca.is_some() {
-            return Ok(self.origin.clone());
-        }
-        let cause = "the certificates of a new cluster cannot prove who wrote the backup";
-        let remedy = "give --ca with the ca.pem of the cluster that it is from, or --keep-certificates to restore in \
-                      its place. If that ca.pem is lost, --any-signer restores it without proof";
-        Err(Failure::new(codes::BACKUP_AUTHORITY_UNUSABLE, cause).with_remedy(remedy))
+    pub(super) const fn accepts_any_signer(&self) -> bool {
+        self.any_signer
     }
 
-    /// Adds these options to `command`.
-    pub(super) fn add_to(&self, mut command: ShellCommand) -> ShellCommand {
-        if let Some(ca) = &self.origin.ca {
-            command = command.option("--ca", ca.display());
+    /// Authority of `--ca`, or else the one in `dir`.
+    pub(super) fn or_authority(&self, dir: PathBuf) -> OriginArgs {
+        OriginArgs {
+            ca: Some(self.origin.ca.clone().unwrap_or(dir)),
         }
-        if self.any_signer {
-            command = command.words("--any-signer");
+    }
+
+    /// Authority for a restore into a node that has the certificate of another cluster.
+    pub(super) fn for_new_cluster(&self) -> Result<OriginArgs, Failure> {
+        if self.any_signer || self.origin.ca.is_some() {
+            return Ok(self.origin.clone());
         }
-        command
+        let cause =
+            "the node's certificate is of another cluster than the backup, so it cannot prove who wrote that";
+        let remedy = "give the node its earlier certificates. To create a new cluster instead, give --ca with the ca.pem \
+                      of the old one. If that is lost, --any-signer restores without proof";
+        Err(Failure::new(codes::BACKUP_AUTHORITY_UNUSABLE, cause).with_remedy(remedy))
     }
 
     /// Authority of `--ca`, or else that of the certificate with which `connection` is made.

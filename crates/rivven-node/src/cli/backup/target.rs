@@ -1,33 +1,60 @@
 //! [`Target`]: the node into which a backup of keys is restored.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use rivven_cluster::{
     ClusterConfig,
-    identity::date_text,
+    identity::{CA_FILE, date_text},
     offline::{self, BackupReport, BackupSignature, OfflineError, Refounding, RestoreMode, Restored},
+    raft::storage::PartialDir,
 };
+use tokio::time::{sleep, timeout};
 
+use super::proof::ProofArgs;
 use crate::cli::{
     args::{RunArgs, origin::OriginArgs},
-    data_dir::owner::Handover,
+    data_dir::{
+        owner::Handover,
+        staged::{self, Staging},
+    },
     failure::Failure,
     output::{Output, shown},
     run::{config, log},
     runtime::block_on,
 };
 
+/// Time that a running node gets to stop, and to take a restore over.
+const TAKEOVER_TIME: Duration = Duration::from_mins(2);
+const TAKEOVER_POLL: Duration = Duration::from_millis(100);
+
 pub(crate) struct Target {
     config: ClusterConfig,
-    keeps_certificates: bool,
+    /// Whether certificates of another cluster are an error, and no request for a new cluster.
+    must_keep_certificates: bool,
 }
+
+/// Backup of keys that suits a [`Target`].
+pub(crate) struct Checked {
+    file: PathBuf,
+    /// Whether the restored cluster replaces the lost one, whose certificates the node has.
+    is_in_place: bool,
+    /// Authority that has signed the backup.
+    pub(super) origin: OriginArgs,
+    pub(super) report: BackupReport,
+}
+
+/// Function that adds files to the directory of a restored node, before that node can start.
+pub(super) type AddFiles<'a> = &'a dyn Fn(&Path, &Restored) -> Result<(), Failure>;
 
 impl Target {
     pub(crate) fn load(
         config: PathBuf,
         tls_dir: Option<PathBuf>,
         data_dir: Option<PathBuf>,
-        keeps_certificates: bool,
+        must_keep_certificates: bool,
     ) -> Result<Self, Failure> {
         log::start_for_command()?;
         let config = config::load(&RunArgs {
@@ -38,7 +65,7 @@ impl Target {
         })?;
         Ok(Self {
             config: config.effective(),
-            keeps_certificates,
+            must_keep_certificates,
         })
     }
 
@@ -46,42 +73,88 @@ impl Target {
         self.config.data_dir.clone().unwrap_or_default()
     }
 
-    /// Checks whatever would stop [`Self::restore`].
-    pub(crate) fn check(&self, file: &Path, origin: &OriginArgs) -> Result<BackupReport, OfflineError> {
-        offline::check_restore(&self.config, file, self.mode(origin))
+    /// Whether the node can read `dir`, whatever confines it: the directory lies below its `backup.dir`, and belongs to it.
+    pub(super) fn reads(&self, dir: &Path) -> bool {
+        let own = self
+            .config
+            .backup
+            .dir
+            .as_ref()
+            .and_then(|own| own.canonicalize().ok());
+        let is_below = own
+            .zip(dir.canonicalize().ok())
+            .is_some_and(|(own, dir)| dir.starts_with(own));
+        is_below && Handover::before_restore(&self.config).is_of_service(dir)
     }
 
-    fn mode<'a>(&self, origin: &'a OriginArgs) -> RestoreMode<'a> {
-        match self.keeps_certificates {
-            true => RestoreMode::InPlace {
-                ca: origin.ca.as_deref(),
-            },
-            false => RestoreMode::NewCluster(origin.signer()),
+    /// Checks whatever would stop [`Self::restore`], and finds out from the certificates whether it makes a new cluster.
+    pub(super) fn check(&self, file: &Path, proof: &ProofArgs) -> Result<Checked, Failure> {
+        let mut config = self.config.clone();
+        if !self.is_empty() {
+            Staging::check(&self.data_dir())?;
+            config.data_dir = Some(self.data_dir().join("never-created.partial"));
+        }
+        let check = |is_in_place: bool, origin: OriginArgs| {
+            let report = offline::check_restore(&config, file, mode(is_in_place, &origin))?;
+            Ok::<_, OfflineError>(Checked {
+                file: file.to_owned(),
+                is_in_place,
+                origin,
+                report,
+            })
+        };
+        match check(true, proof.or_authority(self.own_authority())) {
+            Err(OfflineError::OtherCluster { .. }) if !self.must_keep_certificates => {
+                Ok(check(false, proof.for_new_cluster()?)?)
+            }
+            checked => Ok(checked?),
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        PartialDir::check(&self.data_dir()).is_ok()
+    }
+
+    /// Directory with the node's `ca.pem`. An issuer that has lost its certificates finds it beside the authority's key.
+    fn own_authority(&self) -> PathBuf {
+        let tls_dir = self.config.tls_dir.clone().unwrap_or_default();
+        let of_issuer = self.config.tls.issuer.ca_key.as_deref().and_then(Path::parent);
+        match of_issuer {
+            Some(dir) if !tls_dir.join(CA_FILE).exists() => dir.to_owned(),
+            Some(_) | None => tls_dir,
         }
     }
 
     /// Restores the keys, and tells how to start the nodes.
-    pub(crate) fn restore(&self, file: &Path, origin: &OriginArgs, out: &mut Output) -> Result<(), Failure> {
+    pub(super) fn restore(
+        &self,
+        backup: &Checked,
+        add_files: Option<AddFiles<'_>>,
+        out: &mut Output,
+    ) -> Result<(), Failure> {
         let handover = Handover::before_restore(&self.config);
-        let config = self.config.clone();
-        let restored = block_on(async { Ok(offline::restore(config, file, self.mode(origin)).await?) });
+        let restored = match add_files.is_none() && self.is_empty() {
+            true => restore_into(self.config.clone(), backup).map(|restored| (restored, false)),
+            false => self.restore_staged(backup, add_files, &handover),
+        };
         // A restore that fails may have created a certificate.
         let given = handover.finish();
-        let restored = restored?;
+        let (restored, is_running) = restored?;
         let user = given?;
         let Refounding {
             cluster, last_index, ..
         } = &restored.refounding;
+        let data_dir = self.data_dir();
         out.fields(serde_json::json!({
             "cluster_id": restored.cluster.to_string(),
             "earlier_cluster_id": cluster.to_string(),
             "last_index": last_index,
             "node_id": restored.node,
-            "data_dir": restored.data_dir.to_string_lossy(),
+            "data_dir": data_dir.to_string_lossy(),
         }));
         out.line(format_args!(
             "restored everything up to entry {last_index} of cluster {cluster} to {}",
-            shown(&restored.data_dir)
+            shown(&data_dir)
         ));
         if let Some(user) = user {
             out.line(format_args!("the files belong to {user}"));
@@ -89,28 +162,75 @@ impl Target {
         if let Some(warning) = origin_warning(restored.signature.as_ref()) {
             tracing::warn!("{warning}");
         }
-        match self.keeps_certificates {
-            true => advise_in_place(&restored, out),
-            false => advise_new_cluster(&restored, out),
+        let first = match is_running {
+            true => format!("node {} has restarted with the restored data", restored.node),
+            false => format!("start node {} with this configuration", restored.node),
+        };
+        match backup.is_in_place {
+            true => advise_in_place(&restored, &first, out),
+            false => advise_new_cluster(&restored, &first, out),
         }
         Ok(())
     }
+
+    /// Also returns whether a running node has taken the restore over.
+    fn restore_staged(
+        &self,
+        backup: &Checked,
+        add_files: Option<AddFiles<'_>>,
+        handover: &Handover,
+    ) -> Result<(Restored, bool), Failure> {
+        let data_dir = self.data_dir();
+        let staging = Staging::begin(&data_dir)?;
+        let mut config = self.config.clone();
+        config.data_dir = Some(staging.path());
+        let restored = restore_into(config, backup)?;
+        if let Some(add_files) = add_files {
+            add_files(&staging.path(), &restored)?;
+        }
+        handover.give_now(&staging.path())?;
+        let is_running = staging.commit()?;
+        block_on(async {
+            let taken = async {
+                while staged::is_offered(&data_dir) {
+                    sleep(TAKEOVER_POLL).await;
+                }
+            };
+            timeout(TAKEOVER_TIME, taken)
+                .await
+                .map_err(|_| staged::not_taken_over(&data_dir))
+        })?;
+        Ok((restored, is_running))
+    }
 }
 
-fn advise_new_cluster(restored: &Restored, out: &mut Output) {
+fn mode(is_in_place: bool, origin: &OriginArgs) -> RestoreMode<'_> {
+    match is_in_place {
+        true => RestoreMode::InPlace {
+            ca: origin.ca.as_deref(),
+        },
+        false => RestoreMode::NewCluster(origin.signer()),
+    }
+}
+
+fn restore_into(config: ClusterConfig, backup: &Checked) -> Result<Restored, Failure> {
+    let mode = mode(backup.is_in_place, &backup.origin);
+    block_on(async { Ok(offline::restore(config, &backup.file, mode).await?) })
+}
+
+fn advise_new_cluster(restored: &Restored, first: &str, out: &mut Output) {
     out.line(format_args!(
         "this is a NEW cluster, {}, with a certificate authority of its own: certificates, join tokens and data \
          directories of the old one are of no use here",
         restored.cluster
     ));
     out.line(format_args!(
-        "start node {} with this configuration; others join it with empty data directories and certificates of the \
-         new authority. Keep their former directories, which have their records",
-        restored.node
+        "{first}; others join it with empty data directories and certificates of the new authority. Keep their former \
+         directories, which have their records"
     ));
 }
 
-fn advise_in_place(restored: &Restored, out: &mut Output) {
+fn advise_in_place(restored: &Restored, first: &str, out: &mut Output) {
     let date = restored
         .signature
         .as_ref()
@@ -121,9 +241,8 @@ fn advise_in_place(restored: &Restored, out: &mut Output) {
          `certificate.revoke`, `token.revoke` and `member.remove` that the audit logs have after that time"
     ));
     out.line(format_args!(
-        "start node {} with this configuration; others join it with empty data directories. Run `rivven-node reset` on any \
-         that still has its old one. Then restart the clients that have used the lost cluster",
-        restored.node
+        "{first}; others join it with empty data directories. Run `rivven-node reset` on any that still has its old one. Then \
+         restart the clients that have used the lost cluster"
     ));
 }
 

@@ -45,6 +45,14 @@ mod other {
             Self
         }
 
+        pub(crate) const fn is_of_service(&self, _path: &Path) -> bool {
+            true
+        }
+
+        pub(crate) const fn give_now(&self, _dir: &Path) -> Result<(), Failure> {
+            Ok(())
+        }
+
         pub(crate) const fn finish(self) -> Result<Option<String>, Failure> {
             Ok(None)
         }

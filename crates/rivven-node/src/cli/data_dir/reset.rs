@@ -17,15 +17,20 @@ use crate::cli::{
 /// Name prefix of the directory into which a reset moves the node's identity, Raft log and states.
 const FORMER: &str = "former-";
 
+/// Directory with the files of a restore that no node has taken over yet.
+pub(super) const RESTORED: &str = "restored";
+
 /// Files and directories that tie a data directory to its cluster. A reset moves them aside in this order. An entry
 /// `NAME` also covers every `NAME.SUFFIX`.
 ///
 /// The order ensures that a node cannot start from a half-reset directory. A node refuses to start if it has no
 /// identity, but still has a Raft log or `founding.*` files (which record how the cluster was formed). So the identity
 /// files move first, and the Raft log and the `founding.*` files move last.
-const HISTORY: [&str; 19] = [
+const HISTORY: [&str; 21] = [
+    RESTORED,
     "identity.json",
     "identity.copy",
+    rivven_backup::LOAD_DIR,
     "snapshots",
     "states",
     "state-starts",
@@ -100,6 +105,16 @@ pub(crate) fn run(ResetArgs { data_dir }: &ResetArgs, out: &mut Output) -> Resul
     }
     out.done(&serde_json::json!({ "former": former, "earlier": earlier }), text);
     Ok(())
+}
+
+/// Makes room for the files of a restore. Needs the lock of the directory.
+pub(super) fn set_aside_history(data_dir: &Path) -> io::Result<()> {
+    let mut names = history_among(&disk::names(data_dir)?);
+    names.retain(|name| name != RESTORED);
+    match names.is_empty() {
+        true => Ok(()),
+        false => move_all(&names, data_dir, &data_dir.join(format!("{FORMER}{}", unix_ms()))),
+    }
 }
 
 /// Returns the entries of `names` that a reset moves aside, in the order in which they are moved.

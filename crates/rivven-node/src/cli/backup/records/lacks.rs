@@ -13,14 +13,14 @@ use crate::cli::{
 };
 
 /// Compares the chosen backup with the earlier ones.
-pub(super) struct Comparison<'a> {
-    pub(super) archive: &'a Archive,
-    pub(super) selection: &'a Selection,
-    pub(super) path: &'a Path,
+pub(crate) struct Comparison<'a> {
+    pub(crate) archive: &'a Archive,
+    pub(crate) selection: &'a Selection,
+    pub(crate) path: &'a Path,
     /// Directories of the cluster's other schedules and jobs.
-    pub(super) other_dirs: &'a [PathBuf],
+    pub(crate) other_dirs: &'a [PathBuf],
     /// Topics that the user has named.
-    pub(super) named: &'a [String],
+    pub(crate) named: &'a [String],
 }
 
 impl Comparison<'_> {
@@ -28,11 +28,21 @@ impl Comparison<'_> {
     ///
     /// Fails if the restore would bring back nothing of a topic whose records were lost, or nothing at all, unless the user
     /// has chosen the backup by its number.
-    pub(super) fn name_earlier_records(&self) -> Result<(), Failure> {
+    pub(crate) fn name_earlier_records(&self) -> Result<(), Failure> {
+        let first = self.refusals().into_iter().next();
+        first.map_or(Ok(()), |(_, failure)| Err(failure))
+    }
+
+    /// Like [`Self::name_earlier_records`], but returns all failures with their topics.
+    pub(crate) fn refusals(&self) -> Vec<(String, Failure)> {
+        let mut refusals = Vec::new();
         let lost = self.archive.earlier_records();
         for (name, number) in &lost {
             let option = self.option_for(self.path, *number);
-            self.require_records(name, *number, &option)?;
+            if let Err(failure) = self.require_records(name, *number, &option) {
+                refusals.push((name.clone(), failure));
+                continue;
+            }
             remark(&format!(
                 "warning: backup {number} has records of {name} that the chosen one lacks; {option} restores that instead"
             ));
@@ -48,16 +58,18 @@ impl Comparison<'_> {
             let is_wanted = is_empty
                 || self.named.contains(&omission.topic)
                 || is_chosen && (omission.is_other_history || self.selection.until_ms.is_some());
-            if is_wanted {
-                self.require_records(&omission.topic, omission.backup, &option)?;
+            if is_wanted && let Err(failure) = self.require_records(&omission.topic, omission.backup, &option)
+            {
+                refusals.push((omission.topic, failure));
+                continue;
             }
             remark(&warning(&omission, is_chosen, &option));
         }
-        Ok(())
+        refusals
     }
 
     /// Fails if `--until` leaves out all records of the backup.
-    pub(super) fn require_records_before_time(&self) -> Result<(), Failure> {
+    pub(crate) fn require_records_before_time(&self) -> Result<(), Failure> {
         let has_records = self.archive.topics().iter().any(|topic| topic.records() > 0);
         if has_records && self.is_all_too_late(self.selection) {
             let cause = "the chosen backup has no record from before --until";

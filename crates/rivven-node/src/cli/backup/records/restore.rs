@@ -1,6 +1,6 @@
 //! `rivven-node backup restore` into a running cluster.
 
-use std::path::PathBuf;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use clap::Args;
 use rivven_backup::{Archive, ArchiveError, Progress, RestoreTarget, SavedTopic, Selection};
@@ -11,13 +11,14 @@ use serde_json::json;
 
 use super::{
     common::{Session, TopicRow, fail_with_any, show_topics, with_progress},
+    handover::RestoredCluster,
     lacks::Comparison,
     obstacles::{self, Defaults, RETENTION_TIME},
     target::{Planner, Target, TargetArgs},
 };
 use crate::cli::{
     backup::{
-        input::{is_pipe, open_records},
+        input::{is_pipe, is_stream, open_records},
         proof::ProofArgs,
     },
     failure::Failure,
@@ -47,7 +48,7 @@ pub(crate) struct RestoreArgs {
     /// Restore even if files in the backup directory are damaged. Reading the offsets of the missing records will then
     /// fail.
     #[arg(long)]
-    accept_loss: bool,
+    pub(crate) accept_loss: bool,
     /// Leave the topics alone that have records, and restore the others.
     #[arg(long)]
     skip_existing: bool,
@@ -92,6 +93,11 @@ pub(crate) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     let planned = Session::run(&args.connection, async |session| {
         check(session, &archive, args).await
     })?;
+    if planned.is_empty() {
+        let text = "nothing was changed: all topics exist, since the restored cluster has loaded its records by itself";
+        out.done(&json!({ "topics": [], "is_plan": args.plan }), text);
+        return Ok(());
+    }
     let row = |(saved, target): &(&SavedTopic, Target)| TopicRow {
         name: target.restore.name.clone(),
         groups: if target.restore.has_groups {
@@ -131,7 +137,7 @@ pub(crate) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     if !args.plan {
         let restore = |progress: &Progress| {
             Session::run(&args.connection, async |session| {
-                restore(session, archive, args, &mut rows, progress).await
+                restore(session, (archive, &selection), args, &mut rows, progress).await
             })
         };
         with_progress("restored", restore).0?;
@@ -193,16 +199,36 @@ fn verify(
     Ok(())
 }
 
-/// Plans the restore, and fails with all its obstacles.
+/// Topics that are no obstacle although they exist, because the command only asks for what a restored node has done.
+async fn loaded_by_node(
+    session: &mut Session,
+    restored: Option<&RestoredCluster>,
+    args: &RestoreArgs,
+) -> Result<BTreeSet<String>, Failure> {
+    let is_plain = args.topics.is_empty() && args.target.is_default() && !is_stream(&args.path);
+    match restored {
+        Some(restored) if is_plain => restored.loaded(session).await,
+        Some(_) | None => Ok(BTreeSet::new()),
+    }
+}
+
+/// Plans the restore, and fails with all its obstacles. The plan is empty if a restored node has loaded all topics.
 async fn check<'a>(
     session: &mut Session,
     archive: &'a Archive,
     args: &RestoreArgs,
 ) -> Result<Vec<(&'a SavedTopic, Target)>, Failure> {
+    let restored = RestoredCluster::find(session, args.plan).await?;
+    let loaded = loaded_by_node(session, restored.as_ref(), args).await?;
+    let mut wanted = Vec::from_iter(archive.topics());
+    wanted.retain(|saved| !loaded.contains(&saved.info.name));
+    if wanted.is_empty() {
+        return Ok(Vec::new());
+    }
     let planner = Planner::new(session, archive, &args.path, &args.target, args.until).await?;
     let mut planned = Vec::new();
     let mut obstacles = Vec::new();
-    for saved in archive.topics() {
+    for saved in wanted {
         match planner.target(session, saved).await {
             Ok(target) => planned.push((saved, target)),
             Err(failure)
@@ -255,12 +281,30 @@ async fn plan(session: &mut Session, archive: &Archive, args: &RestoreArgs) -> R
 
 async fn restore(
     session: &mut Session,
-    archive: Archive,
+    (mut archive, selection): (Archive, &Selection),
     args: &RestoreArgs,
     rows: &mut [TopicRow],
     progress: &Progress,
 ) -> Result<(), Failure> {
+    let cluster = RestoredCluster::find(session, false).await?;
+    // The node may have loaded further topics while the backup was verified.
+    let loaded = loaded_by_node(session, cluster.as_ref(), args).await?;
+    let mut open_rows = Vec::from_iter(rows.iter_mut().filter(|row| !loaded.contains(&row.name)));
+    if open_rows.is_empty() {
+        return Ok(());
+    }
+    if open_rows.len() < archive.topics().len() {
+        let mut rest = selection.clone();
+        rest.topics = open_rows.iter().map(|row| row.name.clone()).collect();
+        archive = open_records(&args.path, &rest)?;
+        if args.accept_loss {
+            archive.skip_damage(&Progress::default());
+        }
+    }
     let targets = plan(session, &archive, args).await?;
+    if let Some(cluster) = &cluster {
+        cluster.announce(session).await?;
+    }
     for target in &targets {
         target.close_to_clients(session).await?;
     }
@@ -270,7 +314,7 @@ async fn restore(
         Err(error) => return Err(interrupted(session, &topics, &error).await),
     };
     let defaults = Defaults::read(session).await?;
-    for ((target, restored), row) in targets.iter().zip(restored).zip(rows) {
+    for ((target, restored), row) in targets.iter().zip(restored).zip(&mut open_rows) {
         target.open_to_clients(session).await?;
         if row.records > 0 && restored.records == 0 && args.until.is_some() {
             remark(&format!(

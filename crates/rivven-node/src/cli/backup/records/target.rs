@@ -2,28 +2,18 @@
 //!
 //! During a restore, the topic has the setting [`RESTORING_SETTING`], which closes it to clients. The setting's value
 //! identifies the backup, so that an interrupted restore can be continued only from the same backup.
-//!
-//! The value has the form `SAVED-ID/TAKEN-MS/UNTIL-MS:PARTITIONS-WITH-SAVED-EPOCHS`. Its parts are the id of the saved
-//! topic, the time of the backup, the time given with `--until`, and the number of partitions whose records keep their
-//! leader epochs from the backup.
 
 use std::{collections::BTreeMap, path::Path};
 
 use clap::Args;
 use rivven_admin::internal::{ChangeTopicBody, CreateTopicBody, Json, PartitionBody, PositionBody, ops};
 use rivven_backup::{Archive, RestoreTarget, SavedTopic, TopicInfo};
-use rivven_cluster::{NodeId, identity::date_text};
+use rivven_cluster::{NodeId, identity::date_text, partition::Scope, topics::Settings};
 use rivven_log::RESTORING_SETTING;
 use rivven_types::{codes, internal::ShellCommand};
 
 use super::common::Session;
 use crate::cli::{args::setting::setting, failure::Failure};
-
-/// Name of the topic setting that lists damaged records whose loss an operator has accepted.
-///
-/// A restore drops this setting, because the damage was in the files of the original cluster. The backup has
-/// placeholders for the lost records, so the restored topic has no loss to accept.
-const ACCEPTED_LOSS: &str = "x-accepted-loss";
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TargetArgs {
@@ -38,10 +28,27 @@ pub(crate) struct TargetArgs {
     settings: Vec<(String, Option<String>)>,
     /// Leave out the saved offsets of groups.
     #[arg(long)]
-    no_groups: bool,
+    pub(crate) no_groups: bool,
     /// Restore the offsets of groups into a copy too, which --as makes of a topic that still exists.
     #[arg(long, conflicts_with = "no_groups")]
     groups: bool,
+}
+
+impl TargetArgs {
+    /// Whether the topics are to be restored as they were saved.
+    pub(crate) const fn is_default(&self) -> bool {
+        self.name.is_none()
+            && self.replication_factor.is_none()
+            && self.settings.is_empty()
+            && !self.no_groups
+    }
+
+    /// Values of `--set`. Fails if a topic cannot have them.
+    pub(crate) fn checked_settings(&self) -> Result<Vec<(String, Option<String>)>, Failure> {
+        let valid = Settings::default().with(Scope::Topic, &self.settings.iter().cloned().collect());
+        valid.map_err(|error| Failure::of(&error))?;
+        Ok(self.settings.clone())
+    }
 }
 
 pub(super) struct Target {
@@ -113,18 +120,16 @@ impl<'a> Planner<'a> {
     pub(super) async fn target(&self, session: &mut Session, saved: &SavedTopic) -> Result<Target, Failure> {
         let name = self.args.name.as_ref().unwrap_or(&saved.info.name);
         let count = u32::try_from(saved.partitions.len()).unwrap_or(u32::MAX);
-        let backup = format!(
-            "{}/{}/{}",
-            saved.id.0,
-            saved.taken_ms,
-            self.until_ms.unwrap_or(u64::MAX)
-        );
+        let backup = RestoreTarget::source(saved, self.until_ms);
         let mut restore = RestoreTarget::new(name);
         // The groups of the original do not read its copy, and would only show a lag there.
         let is_copy = *name != saved.info.name && self.existing.contains_key(&saved.info.name);
         restore.has_groups = !self.args.no_groups && (self.args.groups || !is_copy);
         let Some(existing) = self.existing.get(name) else {
-            let settings = applied(&saved.info.settings, &self.changes(&backup, &restore));
+            let settings = applied(
+                &saved.info.settings,
+                &restore.closing(&backup, &self.args.settings),
+            );
             let replicas = self
                 .args
                 .replication_factor
@@ -162,7 +167,10 @@ impl<'a> Planner<'a> {
                 ));
             }
             None if self.is_same_history && session.client.topic_id(name).await.ok() == Some(saved.id) => {
-                with_later_epochs(&partitions, saved)
+                let epochs = partitions
+                    .iter()
+                    .map(|partition| partition.leader_epoch + u64::from(partition.leader.is_none()));
+                RestoreTarget::with_later_epochs(epochs, saved)
             }
             None => 0,
         };
@@ -186,7 +194,7 @@ impl<'a> Planner<'a> {
         let body = ChangeTopicBody {
             partitions: (partitions.len() < saved.partitions.len()).then_some(count),
             replication_factor: self.args.replication_factor,
-            settings: self.changes(&backup, &restore),
+            settings: restore.closing(&backup, &self.args.settings),
         };
         let settings = applied(&existing.settings, &body.settings);
         Ok(Target {
@@ -196,14 +204,6 @@ impl<'a> Planner<'a> {
             action: unfinished.map_or(Action::Fill, |_| Action::Continue),
             step: Step::Change { body, elections },
         })
-    }
-
-    fn changes(&self, backup: &str, target: &RestoreTarget) -> BTreeMap<String, Option<String>> {
-        let mut changes = BTreeMap::from([(ACCEPTED_LOSS.to_owned(), None)]);
-        changes.extend(self.args.settings.iter().cloned());
-        let value = format!("{backup}:{}", target.partitions_with_saved_epochs);
-        changes.insert(RESTORING_SETTING.to_owned(), Some(value));
-        changes
     }
 }
 
@@ -220,13 +220,20 @@ impl Target {
                     .await?;
             }
             Step::Change { body, elections } => {
-                session
-                    .admin
-                    .send(ops::ChangeTopic {
+                // New partitions get leaders at once, so the topic must be closed before it grows.
+                let closing = ChangeTopicBody {
+                    partitions: None,
+                    replication_factor: None,
+                    settings: body.settings.clone(),
+                };
+                let is_resized = body.partitions.is_some() || body.replication_factor.is_some();
+                for body in [&closing].into_iter().chain(is_resized.then_some(body)) {
+                    let change = ops::ChangeTopic {
                         name: name.to_owned(),
                         body: Json::new(body),
-                    })
-                    .await?;
+                    };
+                    session.admin.send(change).await?;
+                }
                 for (&partition, &node) in elections {
                     let election = ops::ElectUnclean {
                         topic: name.clone(),
@@ -284,10 +291,10 @@ fn exists(topic: &str, cause: &str, alternative: &str) -> Failure {
 /// The unfinished restore has left `value` in the topic's `RESTORING_SETTING`. That value has the form `BACKUP:COUNT`.
 /// Returns `COUNT`, the number of partitions whose restored records keep their leader epochs from the backup.
 fn continued(path: &Path, topic: &str, value: &str, backup: &str) -> Result<u32, Failure> {
-    let (earlier, count) = value.split_once(':').unwrap_or_default();
-    if let (true, Ok(count)) = (earlier == backup, count.parse()) {
+    if let Some(count) = RestoreTarget::continued(value, backup) {
         return Ok(count);
     }
+    let (earlier, _) = value.split_once(':').unwrap_or_default();
     let mut times_ms = earlier
         .split('/')
         .skip(1)
@@ -313,21 +320,6 @@ fn continued(path: &Path, topic: &str, value: &str, backup: &str) -> Result<u32,
     let cause = format!("topic {topic} has a part of another restore, from a backup of {taken}");
     let remedy = format!("continue that one with {source} and {until}, or delete the topic");
     Err(Failure::new(codes::TOPIC_EXISTS, cause).with_remedy(remedy))
-}
-
-/// Counts the partitions whose restored records can keep their leader epochs from the backup. The count begins at
-/// partition 0, and stops at the first partition that does not qualify.
-///
-/// A partition qualifies if its leader epoch is higher than the epochs of all its saved records. For a leaderless
-/// partition, the epoch of the next leader is compared.
-fn with_later_epochs(partitions: &[PartitionBody], saved: &SavedTopic) -> u32 {
-    let later = partitions
-        .iter()
-        .zip(&saved.partitions)
-        .take_while(|(partition, saved)| {
-            partition.leader_epoch + u64::from(partition.leader.is_none()) > saved.epoch.0
-        });
-    later.last().map_or(0, |(partition, _)| partition.partition + 1)
 }
 
 /// Fails if a topic without leaders still has records, as when a disk has survived. Says which of the two reaches further.

@@ -177,6 +177,20 @@ impl Handover {
         }
     }
 
+    /// Whether `path` belongs to the user of the service. Also true if that is not known to differ from this process's user.
+    pub(crate) fn is_of_service(&self, path: &Path) -> bool {
+        self.owner
+            .is_none_or(|service| Owner::of(path).is_some_and(|found| found.user == service.user))
+    }
+
+    /// Changes the owner of a new directory and its content, which a running node is about to see.
+    pub(crate) fn give_now(&self, dir: &Path) -> Result<(), Failure> {
+        let Some(owner) = self.owner else {
+            return Ok(());
+        };
+        give(CWD, dir, owner).map_err(|error| not_given(owner, &error))
+    }
+
     /// Changes the owner of all new files, and returns it.
     pub(crate) fn finish(self) -> Result<Option<String>, Failure> {
         let Some(owner) = self.owner else {
@@ -210,12 +224,14 @@ impl Handover {
                 }
                 Some(_) | None => Ok(()),
             });
-        given.map(|()| Some(owner.to_string())).map_err(|error| {
-            let cause = format!("cannot give the restored files to {owner}: {error}");
-            let remedy = "do that with `chown -R`";
-            Failure::new(codes::DATA_DIR_NOT_WRITABLE, cause).with_remedy(remedy)
-        })
+        given.map_err(|error| not_given(owner, &error))?;
+        Ok(Some(owner.to_string()))
     }
+}
+
+fn not_given(owner: Owner, error: &io::Error) -> Failure {
+    let cause = format!("cannot give the restored files to {owner}: {error}");
+    Failure::new(codes::DATA_DIR_NOT_WRITABLE, cause).with_remedy("do that with `chown -R`")
 }
 
 fn is_missing(path: &Path) -> bool {
@@ -232,7 +248,8 @@ fn entries(dir: &Path) -> BTreeSet<PathBuf> {
 fn give(parent: impl std::os::fd::AsFd, name: impl rustix::path::Arg, owner: Owner) -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = match openat(parent, name, flags, Mode::empty()) {
-        Err(rustix::io::Errno::LOOP) => return Ok(()),
+        // A running node may have removed the file.
+        Err(rustix::io::Errno::LOOP | rustix::io::Errno::NOENT) => return Ok(()),
         opened => File::from(opened?),
     };
     let found = file.metadata()?;
