@@ -1,6 +1,7 @@
 //! Execution of commands, and expiry of leases.
 
 pub(crate) mod check;
+mod compare;
 pub(super) mod write;
 
 use bytes::Bytes;

@@ -32,8 +32,9 @@ pub use owner::KvUse;
 #[doc(hidden)]
 pub use query::key_use::KeyUse;
 pub use query::{
-    KvAnswer, KvPage, KvQuery,
+    KvAnswer, KvQuery,
     listing::{KvLeaseKeys, KvLeases},
+    page::KvPage,
 };
 pub use quota::KvQuotas;
 pub use range::KeyRange;

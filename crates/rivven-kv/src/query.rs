@@ -2,6 +2,7 @@
 
 pub(super) mod key_use;
 pub(super) mod listing;
+pub(super) mod page;
 pub(super) mod predecessor;
 pub(super) mod turn;
 
@@ -10,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use self::{
     listing::{ListQuery, RestrictedReader},
+    page::{ENTRY_OVERHEAD_BYTES, KvPage, MAX_ANSWER_BYTES, page},
     predecessor::PredecessorQuery,
 };
 use crate::{
@@ -17,12 +19,6 @@ use crate::{
     history::{History, Limits},
     lease::Leases,
 };
-
-/// Size limit in bytes of keys and values in one answer. The client requests the rest of a range separately.
-const MAX_ANSWER_BYTES: usize = 2 << 20;
-
-/// Bytes counted per entry in addition to key and value.
-const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// Maximum number of changes read for one answer. Commands wait meanwhile.
 const MAX_CHANGES_READ: usize = 1_024;
@@ -85,19 +81,6 @@ pub enum KvAnswer {
     },
     /// The requested revision is compacted or does not exist yet.
     NotAt(KvReadError),
-}
-
-/// One page of keys and values.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct KvPage {
-    /// Revision of this page. Request the remaining pages at the same revision for a consistent view of the
-    /// range.
-    pub revision: u64,
-    /// Entries sorted by key.
-    pub entries: Vec<(String, KvEntry)>,
-    /// Whether further entries follow.
-    pub more: bool,
 }
 
 impl KvStore {
@@ -197,25 +180,6 @@ fn evaluate(store: &KvStore, query: KvQuery) -> Result<KvAnswer, KvReadError> {
             KvAnswer::Changes { events, next, more }
         }
     })
-}
-
-fn page<'a>(entries: impl Iterator<Item = (&'a str, KvEntry)>, revision: u64, limit: u64) -> KvPage {
-    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    let mut page = KvPage {
-        revision,
-        entries: Vec::new(),
-        more: false,
-    };
-    let mut bytes = 0_usize;
-    for (key, entry) in entries {
-        bytes = bytes.saturating_add(key.len() + entry.value.len() + ENTRY_OVERHEAD_BYTES);
-        if page.entries.len() >= limit || (bytes > MAX_ANSWER_BYTES && !page.entries.is_empty()) {
-            page.more = true;
-            break;
-        }
-        page.entries.push((key.to_owned(), entry));
-    }
-    page
 }
 
 impl KvStore {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rivven_types::internal::encoding;
 use serde::{Deserialize, Serialize};
 
-use super::{ENTRY_OVERHEAD_BYTES, KvPage, MAX_ANSWER_BYTES, page};
+use super::page::{ENTRY_OVERHEAD_BYTES, KvPage, MAX_ANSWER_BYTES, page};
 use crate::{KeyRange, KvEntry, KvLease, KvReadError, KvStore, LeaseId, Refusal};
 
 /// First byte of the encoded query. No [`KvQuery`](crate::KvQuery) begins with it, and that enum cannot grow.
