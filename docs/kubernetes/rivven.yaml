@@ -17,6 +17,8 @@ data:
         founders: 3 # pods 0 to 2 found the cluster after `rivven-node found`, all others join after `member add`
         peers: ["rivven:9093"]
         replace: auto # a pod with a new volume takes its place again
+      records:
+        enabled: true
       admin:
         health_address: "0.0.0.0:9641"
 ---
@@ -144,4 +146,4 @@ spec:
     - metadata: { name: data }
       spec:
         accessModes: [ReadWriteOnce]
-        resources: { requests: { storage: 10Gi } } # log and snapshots; keep it at four times the memory or more
+        resources: { requests: { storage: 10Gi } } # four times the memory for log and snapshots, and the rest for records

@@ -3,6 +3,8 @@
 # The copy restores at every moment: a file arrives before those that refer to it, and nothing leaves before all has arrived.
 set -eu
 export LC_ALL=C
+# The user of the node has no home directory for the settings of rclone.
+[ ! -e /etc/rivven/rclone.conf ] || export RCLONE_CONFIG="${RCLONE_CONFIG:-/etc/rivven/rclone.conf}"
 days=30
 current=off-site:current
 removed=off-site:removed/$(date -u +%F)

@@ -105,7 +105,7 @@ fn the_commands_of_the_pages_on_backups_work_in_order() {
     assert!(shown.contains("the node can be started"), "{shown}");
     let shown = run("back-up-records.md", &["backup save", "backup restore"]);
     assert!(shown.contains("restored: pizza soup"), "{shown}");
-    let shown = run("recover.md", &["backup restore"]);
+    let shown = run("restore.md", &["backup restore"]);
     assert!(
         shown.contains("NEW cluster") && shown.contains("hello"),
         "{shown}"

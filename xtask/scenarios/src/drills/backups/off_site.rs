@@ -77,7 +77,9 @@ fn block(root: &Path, text: &str) -> Result<String> {
 
 fn drill(site: &mut Site, root: &Path) -> Result<String> {
     let script = root.join("docs/operating/copy-off-site.sh").display().to_string();
-    let setup = block(root, "rclone config create")?;
+    // The commands for the host run here.
+    let setup = block(root, "[off-site]")?.replace("/etc/rivven/", "");
+    let setup = format!("ssh() {{ shift; sh -ec \"$*\"; }}\n{setup}");
     until("the bucket exists", || site.shell(&setup))?;
     site.configure(&format!(
         "backup: {{ dir: {VOLUME}, keep: 3, copy_program: {script} }}"

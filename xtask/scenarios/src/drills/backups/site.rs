@@ -277,11 +277,18 @@ impl Site {
         Ok(())
     }
 
-    /// Restores the keys from `dir`, starts the nodes, and runs the command that `status` then advises. Returns all that the
-    /// commands have said.
+    /// Restores from `dir`, and starts the nodes. A release that does not load its records gets the command that `status` then
+    /// advises. Returns all that the commands have said.
     pub(super) fn restore(&mut self, dir: &str) -> Result<String> {
         let keys = self.restore_keys(dir)?;
         self.start()?;
+        if keys.contains("loads its records by itself") {
+            until("the records are loaded", || {
+                ensure!(!self.path("data1/loading").exists(), "{:?}", self.findings());
+                Ok(())
+            })?;
+            return Ok(keys);
+        }
         let advice = until("`status` advises the restore of the records", || {
             let findings = self.findings()?;
             let commands = Vec::from_iter(findings.iter().filter_map(|finding| finding["command"].as_str()));
@@ -306,6 +313,9 @@ impl Site {
     /// Restores the keys as the manual of the program's release says. Release 0.1.4 has no command `backup`, and needs new
     /// certificates.
     fn restore_keys(&self, dir: &str) -> Result<String> {
+        if self.for_records == "backup" {
+            return self.run(&format!("backup restore {dir} --config node1.yaml"));
+        }
         if self.try_with("backup --help", "")?.has_succeeded {
             return self.run(&format!(
                 "backup restore {dir} --config node1.yaml --keep-certificates"

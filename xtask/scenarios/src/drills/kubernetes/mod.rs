@@ -88,14 +88,18 @@ found
 kubectl rollout status statefulset/rivven --timeout 90s
 kv put place kept
 healthy"#;
-/// Starts all pods with empty volumes, and the certificates of their lost cluster. They must not found another one.
-const LOSE_EVERYTHING: &str = r#"
-stop
-kubectl delete pvc --all
-kubectl scale statefulset rivven --replicas 3
-timeout 90 sh -c "until kubectl exec rivven-0 -- rivven-node status | grep 'rivven-node found'; do sleep 0.2; done"
-kubectl wait --for=condition=Ready=false pod/rivven-0 --timeout 0s
-kubectl delete statefulset,pvc,configmap --all --cascade=foreground"#;
+/// Writes two records, of which a group reads one.
+const WRITE_RECORDS: &str = r#"
+kubectl exec rivven-0 -- rivven-node topic create orders --partitions 1
+echo pizza | as_client produce orders
+[ "$(as_client consume orders --group billing --exit)" = pizza ]
+echo soup | as_client produce orders"#;
+/// Reads them with the certificate from before the restore.
+const READ_RECORDS: &str = r#"
+healthy
+[ "$(as_client consume orders --exit | xargs)" = 'pizza soup' ]
+[ "$(as_client consume orders --group billing --exit)" = soup ]
+kubectl exec rivven-0 -- rivven-node topic delete orders"#;
 /// Starts a rollout while the first pod cannot be scheduled. No other pod may be stopped until it runs again.
 const ROLLOUT: &str = r#"
 others() { kubectl get pods rivven-1 rivven-2 -o jsonpath='{..metadata.uid} {..deletionTimestamp}'; }
@@ -176,13 +180,15 @@ const STEPS: &[Step] = &[
     Script("a certificate is renewed", RENEWAL),
     Script("forward a port", PORT_FORWARD),
     Script("rollout while a pod is down", ROLLOUT),
-    Page("back up", &["origin    proven"]),
-    Script("lose everything", LOSE_EVERYTHING),
-    Page("restore", &["NEW cluster"]),
+    Script("write records", WRITE_RECORDS),
+    Page("back up", &[]),
+    Page("lose everything", &[]),
     Script(
-        "the key is restored",
-        "rivven-node cert issue --ca new-certs --client billing; ln -sfn new-certs/client-billing client; healthy",
+        "the pods found no other cluster",
+        "kubectl wait --for=condition=Ready=false pod/rivven-0 --timeout 0s",
     ),
+    Page("restore", &["has restarted with the restored data"]),
+    Script("keys, records and offsets are restored", READ_RECORDS),
     Script(
         "lose the quorum",
         "kubectl delete pvc data-rivven-0 data-rivven-1 --wait=false; kubectl delete pod rivven-0 rivven-1",

@@ -1,5 +1,6 @@
 # Functions of the steps. The machine resolves names as a pod does.
-kv() { rivven-node kv "$@" --server rivven:9093 --tls-dir client; }
+as_client() { rivven-node "$@" --server rivven:9093 --tls-dir client; }
+kv() { as_client kv "$@"; }
 found() {
     timeout 90 sh -c 'until kubectl exec rivven-0 -- rivven-node found --data-dir /var/lib/rivven; do sleep 0.2; done'
 }

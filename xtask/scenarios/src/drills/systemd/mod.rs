@@ -53,29 +53,43 @@ ssh node1 'setpriv --reuid nobody --regid nogroup --clear-groups rivven-node sta
 ssh node1 'setpriv --reuid rivven --regid rivven --clear-groups rivven-node status'
 ssh node1 rivven-node doctor >logs/doctor || true
 grep 'measured nodes: 1, 2, 3' logs/doctor
-if grep authority-key logs/doctor; then exit 1; fi"#;
+grep authority-key logs/doctor"#;
+/// Gives this machine the certificate of a client.
+const CLIENT: &str = "
+ssh node1 rivven-node cert issue --ca /etc/rivven/ca --client test
+ssh node1 tar -C /etc/rivven/ca -c client-test | tar -x
+ln -s client-test client
+kv put place kept";
+/// Turns backups on with one setting, while their volume is missing, and then mounts it.
+const BACKUP_VOLUME: &str = r#"
+ssh node2 'echo "  backup: { dir: /mnt/volume/backups }" >> /etc/rivven/node.yaml; systemctl restart rivven-node'
+timeout 60 sh -c 'until ssh node2 rivven-node status | grep backup-failed; do sleep 0.2; done'
+ssh node2 'mkdir /mnt/volume && mount -t tmpfs tmpfs /mnt/volume && install -d -o rivven /mnt/volume/backups'
+ssh node2 systemctl restart rivven-node
+timeout 90 sh -c 'until ssh node2 rivven-node backup list /mnt/volume/backups; do sleep 0.2; done'"#;
 const INSTALL: &[Step] = &[
     Script("boot", BOOTED),
-    Page("certificates and configuration", &[]),
-    Page("install", &["HEALTHY"]),
+    Page("prepare the hosts", &[]),
+    Page("create the cluster", &["HEALTHY"]),
+    Page("keep a copy", &[]),
     Script("restart after a crash", CONFINED),
-    Script(
-        "write a key",
-        "rivven-node cert issue --ca certs --client test; ln -s certs/client-test client; kv put place kept",
-    ),
+    Script("write a key", CLIENT),
     Script("reads need a token", CLOSED),
 ];
 /// Steps of the drills, which run twice.
 const DRILLS: &[Step] = &[
-    Page("back up", &["origin    proven"]),
+    Page("back up", &[]),
     Page("lose everything", &[]),
-    Script("mount a new disk", "ssh node1 chown root: /var/lib/rivven"),
-    Page("restore", &["belong to user rivven"]),
-    Page("the others join", &["survives 1 more", "the key is back"]),
-    Script(
-        "the key is restored",
-        "rivven-node cert issue --ca certs --client test; intact node1",
+    Page(
+        "restore",
+        &[
+            "belong to user rivven",
+            "has restarted",
+            "the key is back",
+            "the record is back",
+        ],
     ),
+    Script("the key is restored", "intact node1"),
     Page("lose the quorum", &["no quorum"]),
     Page("recover", &["valid again"]),
     Script("the key is recovered", "intact node3"),
@@ -91,7 +105,7 @@ const DRILLS: &[Step] = &[
     Page("the others join", &["survives 1 more", "the key is back"]),
     Script("the key is kept", "intact node1 node2 node3"),
 ];
-/// Last steps, because the drills are for a cluster without records.
+/// Last steps, because the drills erase only the data directory.
 const OTHER_VOLUME: &[Step] = &[
     Page("records on another volume", &[]),
     Script(
@@ -99,6 +113,7 @@ const OTHER_VOLUME: &[Step] = &[
         "timeout 60 sh -c 'until ssh node1 rivven-node status; do sleep 0.2; done'
         for host in node1 node2 node3; do ssh $host test -s /var/lib/rivven-records/owner.json; done",
     ),
+    Script("a missing backup volume stops no node", BACKUP_VOLUME),
 ];
 /// State of the hosts, for failure reports.
 const REPORT: &str = "
@@ -131,11 +146,11 @@ pub(crate) fn main(root: &Path, args: &Args) -> Result<()> {
     let read = |page: &str| fs::read_to_string(docs.join("operating").join(page));
     let install = read("install.md")?;
     let drills = read("drills.md")?;
-    let blocks = blocks(&install, "sh")
-        .chain(blocks(&install, "text").take(1))
+    let blocks = blocks(&install, "text")
+        .take(3)
         .chain(blocks(&drills, "text"))
         .chain(blocks(&drills, "text"))
-        .chain(blocks(&install, "text").skip(1));
+        .chain(blocks(&install, "text").skip(3));
     let machine = Machine::start(HOSTS, Path::new("/usr"), &program)?;
     machine.run("ln -s \"$1\" docs", &[&docs])?;
     let result = steps::run(
