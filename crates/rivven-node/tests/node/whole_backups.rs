@@ -39,17 +39,37 @@ impl Site {
         self.start_nodes(&[1]).await;
     }
 
-    /// Restores the keys into node 1, after its disk was lost.
-    fn restore_keys(&mut self) -> String {
-        self.restore_keys_with("")
+    fn restore_command(&self, path: &str) -> String {
+        let config = self.0.0.node(1).unwrap().spec().config.display();
+        format!("backup restore {path} --config {config}")
     }
 
-    fn restore_keys_with(&mut self, options: &str) -> String {
+    /// Directory in which node 1 keeps what it has yet to load.
+    fn load_dir(&self) -> PathBuf {
+        self.0.0.node(1).unwrap().spec().data_dir.join("loading")
+    }
+
+    async fn await_load(&self) {
+        until("the records are loaded", async || {
+            ensure!(
+                !self.load_dir().exists(),
+                said(self.command("status").output()?).0
+            );
+            Ok(())
+        })
+        .await;
+        self.await_status(|text| !text.contains("records-loading") && !text.contains("records-not-loaded"))
+            .await;
+    }
+
+    /// Restores the directory `saved` into node 1, after its disk was lost.
+    fn restore(&mut self) -> String {
+        self.restore_with("")
+    }
+
+    fn restore_with(&mut self, options: &str) -> String {
         self.0.0.wipe(1).unwrap();
-        let config = self.0.0.node(1).unwrap().spec().config.display().to_string();
-        self.run(&format!(
-            "backup restore saved --ca tls --keep-certificates --config {config}{options}"
-        ))
+        self.run(&format!("{}{options}", self.restore_command("saved")))
     }
 
     async fn start_nodes(&mut self, nodes: &[u64]) {
@@ -74,19 +94,22 @@ impl Site {
     }
 }
 
+/// Provokes and resolves `records-loading`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_keeps_the_certificates_raises_the_tokens_and_refuses_old_disks() {
     let mut site = Site::start(Shell::prepare(3)).await;
     site.produce("orders", 0..20);
+    site.run("topic create wide --partitions 2 --replication-factor 3");
+    site.produce("wide", 0..5);
     site.run("kv put greeting hello");
-    let expected = site.read("orders");
+    let expected = ["orders", "wide"].map(|topic| site.read(topic));
     site.run("backup save saved --keep 2");
     site.run("backup verify saved --ca tls");
     site.run("kv put greeting later");
     let token = site.fencing_token();
 
     site.0.0.kill_all().unwrap();
-    let told = site.restore_keys();
+    let told = site.restore();
     assert!(told.contains("revo"), "{told}");
     site.0.0.wipe(2).unwrap();
     site.start_nodes(&[1, 2]).await;
@@ -97,19 +120,97 @@ async fn a_restore_keeps_the_certificates_raises_the_tokens_and_refuses_old_disk
     let has_old = members.lines().any(|row| row.trim_start().starts_with("3 "));
     assert!(!has_old, "{members}");
     site.0.0.node_mut(3).unwrap().kill().unwrap();
+    site.await_status(|text| text.contains("records-loading") && text.contains("to join: 3"))
+        .await;
+    let early = site.with_input("produce wide --timeout 1s", "early\n").output();
+    assert!(!early.unwrap().status.success());
+    site.0.0.node_mut(1).unwrap().kill().unwrap();
     site.0.0.wipe(3).unwrap();
-    site.start_nodes(&[3]).await;
+    site.start_nodes(&[1, 3]).await;
 
-    site.await_status(|text| {
-        text.lines()
-            .next()
-            .is_some_and(|line| line.contains("backup restore"))
+    site.await_load().await;
+    assert_eq!(["orders", "wide"].map(|topic| site.read(topic)), expected);
+    // Scripts for release 0.1.5 have this second step.
+    until("the second step finds nothing to do", async || {
+        let (text, exit) = said(site.command("backup restore saved --ca tls").output()?);
+        ensure!(exit == Some(0) && text.contains("nothing was changed"), text);
+        Ok(())
     })
     .await;
-    site.run("backup restore saved --ca tls --timeout 30s");
-    assert_eq!(site.read("orders"), expected);
     assert_eq!(site.0.app("kv get greeting", b""), "hello");
     assert!(site.fencing_token() > token);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_node_takes_over_the_restore_of_a_piped_archive() {
+    let mut site = Site::start(Shell::prepare(1)).await;
+    site.produce("orders", 0..20);
+    let expected = site.read("orders");
+    site.run("backup save saved");
+    let mut archive = tar::Builder::new(File::create(site.path("saved.tar")).unwrap());
+    archive.append_dir_all("saved", site.path("saved")).unwrap();
+    archive.finish().unwrap();
+    let restore = |site: &Site| {
+        let mut command = site.command(&site.restore_command("-"));
+        command.stdin(File::open(site.path("saved.tar")).unwrap());
+        command
+    };
+    fails(&mut restore(&site), 1, "data-dir-not-empty");
+
+    site.0.0.kill_all().unwrap();
+    site.0.0.wipe(1).unwrap();
+    site.0.0.node_mut(1).unwrap().start().unwrap();
+    let token = site.load_dir().with_file_name("admin.token");
+    until("the node waits", async || {
+        ensure!(token.exists());
+        Ok(())
+    })
+    .await;
+    let told = prints(&mut restore(&site));
+    assert!(told.contains("has restarted"), "{told}");
+    site.await_load().await;
+    assert_eq!(site.read("orders"), expected);
+}
+
+/// Provokes and resolves `records-not-loaded`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_that_runs_before_the_load_continues_at_the_saved_offsets() {
+    let mut site = Site::start(Shell::prepare(1)).await;
+    site.0.app("produce orders -p 0", b"read\n");
+    site.run("backup save saved");
+    // Only the records have the offset of the group, so the load must set it.
+    let keys = site.only_file("saved", ".backup");
+    site.run("consume orders --group billing --exit");
+    site.0.app("produce orders -p 0", b"unread\n");
+    site.run("backup save saved");
+
+    site.0.0.kill_all().unwrap();
+    site.restore_with(&format!(" --keys {}", keys.display()));
+    let copy = site.load_dir().join("records");
+    fs::rename(&copy, site.path("away")).unwrap();
+    site.start_nodes(&[1]).await;
+    site.await_status(|text| text.contains("records-not-loaded"))
+        .await;
+    let mut consumer =
+        tokio::process::Command::from(site.command("consume orders --group billing --timeout 1h"));
+    let output = File::create(site.path("consumed")).unwrap();
+    let _consumer = consumer.stdout(output).kill_on_drop(true).spawn().unwrap();
+    until("the consumer has joined", async || {
+        let (text, _) = said(site.command("group describe billing").output()?);
+        ensure!(text.contains("1 member"), text);
+        Ok(())
+    })
+    .await;
+
+    fs::rename(site.path("away"), copy).unwrap();
+    site.await_load().await;
+    let consumed = until("the consumer has read", async || {
+        let consumed = fs::read_to_string(site.path("consumed"))?;
+        ensure!(consumed.contains("unread\n"), consumed);
+        Ok(consumed)
+    })
+    .await;
+    assert_eq!(consumed, "unread\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -183,7 +284,7 @@ async fn an_import_notices_that_a_restore_has_lost_its_records() {
     let import = "produce orders -p 0 --progress import.json";
     prints(&mut site.with_input(import, "one\ntwo\n"));
     site.0.0.kill_all().unwrap();
-    site.restore_keys();
+    site.restore();
     site.start_nodes(&[1]).await;
     site.run("backup restore saved --timeout 30s");
     let error = fails(
@@ -289,10 +390,10 @@ async fn the_records_follow_the_founding_whose_keys_were_restored() {
 
         site.0.0.kill_all().unwrap();
         let first = site.only_file("saved", ".other-history.backup");
-        let told = site.restore_keys_with(&format!(" --keys {}", first.display()));
-        assert!(told.contains("-job-records --backup 1"), "{told}");
+        let told = site.restore_with(&format!(" --keys {}", first.display()));
+        assert!(told.contains("-job-records, backup 1"), "{told}");
         site.start_nodes(&[1]).await;
-        site.run("backup restore saved --timeout 30s");
+        site.await_load().await;
         assert_eq!(site.read("orders").len(), 20);
     }
 }
@@ -344,7 +445,7 @@ async fn an_old_disk_does_not_hide_that_the_backup_has_more() {
     site.run("backup save saved");
 
     site.0.0.kill_all().unwrap();
-    site.restore_keys();
+    site.restore();
     fs::rename(site.path("old"), records).unwrap();
     site.start_nodes(&[1]).await;
     until("the plans lead to the backup", async || {
@@ -352,6 +453,8 @@ async fn an_old_disk_does_not_hide_that_the_backup_has_more() {
         ensure!(plan.contains("compare first"), plan);
         let (plan, _) = said(site.command("backup restore saved --plan").output()?);
         ensure!(plan.contains("the backup has 40 more"), plan);
+        let (status, _) = said(site.command("status").output()?);
+        ensure!(status.contains("node 1 still has records"), status);
         Ok(())
     })
     .await;
@@ -401,7 +504,14 @@ async fn a_restored_cluster_does_not_lead_to_a_directory_with_older_records() {
     site.run("backup save saved --every 1d");
 
     site.0.0.kill_all().unwrap();
-    site.restore_keys();
+    site.0.0.wipe(1).unwrap();
+    let names = rivven_cluster::disk::names(&site.path("saved")).unwrap();
+    let keys = names
+        .iter()
+        .filter(|name| name.ends_with(".backup"))
+        .max()
+        .unwrap();
+    site.run(&site.restore_command(&format!("saved/{keys}")));
     site.start_nodes(&[1]).await;
     site.await_status(|text| text.contains("backup restore")).await;
     let (status, _) = said(site.command("status").output().unwrap());
@@ -430,7 +540,7 @@ async fn a_schedule_tells_the_cluster_of_backups_that_it_has_forgotten() {
 
     // No backup has the note about itself.
     site.0.0.kill_all().unwrap();
-    site.restore_keys();
+    site.restore();
     site.start_nodes(&[1]).await;
     until("both notes have a time", async || {
         let notes = site.0.0.node(1)?.client().send(ops::Health).await?.backups;
@@ -457,7 +567,7 @@ async fn a_restore_to_an_earlier_time_finds_trimmed_records_and_keeps_the_later_
     site.run("backup save saved --keep 2");
 
     site.0.0.kill_all().unwrap();
-    site.restore_keys_with(&until);
+    site.restore_with(&until);
     site.start_nodes(&[1]).await;
     let restore = format!("backup restore saved --timeout 30s{until}");
     let (text, exit) = said(site.command(&restore).output().unwrap());
@@ -480,7 +590,7 @@ async fn a_former_leader_without_a_quorum_does_not_stop_the_restored_cluster() {
     site.run("leader transfer --to 3");
     site.run("backup save saved");
     site.0.0.kill_all().unwrap();
-    site.restore_keys();
+    site.restore();
     site.start_nodes(&[1]).await;
     site.0.0.node_mut(3).unwrap().start().unwrap();
     site.await_status(|text| text.contains("other-founding")).await;
@@ -573,7 +683,7 @@ async fn a_time_chooses_the_backup_that_an_earlier_restore_has_set_aside() {
     site.run("backup save saved");
     let evening_s = unix_ms() / 1_000;
     site.0.0.kill_all().unwrap();
-    site.restore_keys_with(&format!(" --keys {}", monday.display()));
+    site.restore_with(&format!(" --keys {}", monday.display()));
     site.start_nodes(&[1]).await;
     // Backups of keys are dated to the second.
     until("the next second has begun", async || {
@@ -581,7 +691,7 @@ async fn a_time_chooses_the_backup_that_an_earlier_restore_has_set_aside() {
         Ok(())
     })
     .await;
-    // The records of `orders` are not restored, so only the keys are saved.
+    // The records of `orders` may not be loaded yet, and only the keys matter.
     site.command("backup save saved --timeout 2s").output().unwrap();
     site.only_file("saved", ".other-history.backup");
 
