@@ -55,7 +55,7 @@ async fn make(args: &JoinTokenArgs, client: &mut AdminClient) -> Result<JoinToke
         Err(_) if !args.replace => return Ok(made),
         Err(error) => return Err(error),
     };
-    let is_member = members.members.iter().any(|member| member.node == id);
+    let is_member = members.members.iter().any(|member| member.node_id == id);
     let options = ChangeOptions {
         plan: false,
         force: None,
