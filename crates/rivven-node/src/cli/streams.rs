@@ -2,6 +2,6 @@
 
 pub(crate) mod consume;
 pub(crate) mod group;
-mod place;
+pub(crate) mod place;
 pub(crate) mod produce;
 pub(crate) mod trim;

@@ -14,7 +14,7 @@ pub(super) const AT_ONCE: usize = 64;
 
 /// Point in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(crate) enum Place {
     At(StartAt),
     Offset(u64),
     /// Number of records before the end of the partition.
@@ -22,7 +22,7 @@ pub(super) enum Place {
 }
 
 impl Place {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let ago =
             |age: Duration| unix_ms().saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
         let number_after = |sign| text.strip_prefix(sign)?.parse().ok();
