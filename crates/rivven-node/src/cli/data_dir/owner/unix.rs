@@ -102,7 +102,7 @@ pub(crate) fn give_to_user(dir: &Path, name: &str) -> Result<bool, Failure> {
         group: user.gid.as_raw(),
     };
     if geteuid().is_root() {
-        give(CWD, dir, owner).map_err(|error| not_given(dir, owner, &error))?;
+        give(CWD, dir, owner).map_err(|error| dir_not_given(dir, owner, &error))?;
     }
     give_content(dir).map(|()| true)
 }
@@ -113,10 +113,10 @@ pub(crate) fn give_content(dir: &Path) -> Result<(), Failure> {
         return Ok(());
     };
     let given = entries(dir).iter().try_for_each(|path| give(CWD, path, owner));
-    given.map_err(|error| not_given(dir, owner, &error))
+    given.map_err(|error| dir_not_given(dir, owner, &error))
 }
 
-fn not_given(dir: &Path, owner: Owner, error: &io::Error) -> Failure {
+fn dir_not_given(dir: &Path, owner: Owner, error: &io::Error) -> Failure {
     let cause = format!("cannot give the files in {} to {owner}: {error}", dir.display());
     Failure::new(codes::FILE_NOT_WRITTEN, cause).with_remedy("do that with `chown -R`")
 }
