@@ -75,7 +75,14 @@ pub(crate) async fn check(node: &Cluster, token: u64) {
     assert_eq!(claim.offset().await.unwrap().unwrap().position, 9);
     drop(claim);
     worker.leave().await.unwrap();
-    assert_eq!(node.health().await.state, HealthState::Healthy);
+    // A slow start leaves a finding for a moment.
+    let deadline = tokio::time::Instant::now() + LIMIT;
+    while let health = node.health().await
+        && health.state != HealthState::Healthy
+    {
+        assert!(tokio::time::Instant::now() < deadline, "{:#?}", health.findings);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

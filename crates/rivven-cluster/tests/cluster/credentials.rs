@@ -6,26 +6,11 @@ use rivven_cluster::{
     Cluster,
     access::Revoke,
     identity::{self, CertificateAuthority, Label, NodeIdentity, SanTemplate, Subject, Validity},
-    monitoring::HealthFinding,
 };
-use tokio::time::{Instant, sleep};
 
-use crate::common::{TIMEOUT, new_rig, ready};
+use crate::common::{findings, new_rig, ready};
 
 const DAY: Duration = Duration::from_hours(24);
-
-/// Waits until the findings of `node` have these codes.
-async fn findings(node: &Cluster, codes: &[&str]) -> Vec<HealthFinding> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let findings = node.health().await.findings;
-        if findings.iter().map(|found| &found.code).eq(codes) {
-            return findings;
-        }
-        assert!(Instant::now() < deadline, "{findings:#?}");
-        sleep(Duration::from_millis(100)).await;
-    }
-}
 
 /// Title of the doctor's first result about certificates.
 async fn diagnosed(node: &Cluster) -> String {

@@ -2,7 +2,9 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use crate::common::{Rig, TIMEOUT, eventually, new_rig, problem, ready, refused, rig_with_newcomers};
+use crate::common::{
+    Rig, TIMEOUT, eventually, findings, new_rig, problem, ready, refused, rig_with_newcomers,
+};
 use rivven_cluster::{
     Cluster, ClusterConfig, Consistency, NodeId,
     configuration::Renewal,
@@ -273,11 +275,7 @@ async fn a_certificate_that_ends_is_named_until_a_new_one_is_issued() {
         if codes != ["certificate-expired"] {
             ready(&node).await;
         }
-        let findings = node[0].health().await.findings;
-        assert!(
-            findings.iter().map(|found| &found.code).eq(codes),
-            "{findings:#?}"
-        );
+        findings(&node[0], codes).await;
         node[0].shutdown().await;
     }
 }

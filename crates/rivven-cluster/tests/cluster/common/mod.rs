@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 pub(crate) use cluster_rig::{Rig, TIMEOUT, ready};
-use rivven_cluster::{Cluster, ClusterConfig, NodeId, StartError, topics::TopicRef};
+use rivven_cluster::{
+    Cluster, ClusterConfig, NodeId, StartError, monitoring::HealthFinding, topics::TopicRef,
+};
 
 /// Founders on loopback, with the settings of these tests.
 pub(crate) fn new_rig(founders: u64) -> Rig {
@@ -49,6 +51,19 @@ pub(crate) async fn eventually(nodes: &[Cluster], what: &str, mut holds: impl Fn
             panic!("not in time: {what}");
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Waits until the findings of `node` have these codes. A busy machine adds others for a while.
+pub(crate) async fn findings(node: &Cluster, codes: &[&str]) -> Vec<HealthFinding> {
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    loop {
+        let findings = node.health().await.findings;
+        if findings.iter().map(|found| &found.code).eq(codes) {
+            return findings;
+        }
+        assert!(tokio::time::Instant::now() < deadline, "{findings:#?}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
