@@ -118,3 +118,20 @@ async fn a_client_calls_on_the_connection_of_its_discovery() {
     let error = echo(&client, 1, ctx(30_000)).await.unwrap_err();
     assert_eq!(error.code(), "role-not-allowed");
 }
+
+#[tokio::test]
+async fn a_command_on_a_host_is_an_operator_until_its_node_is_removed() {
+    let ca = authority();
+    let one = holder(&ca, &Subject::Node(1), &SanTemplate::default());
+    let command = || {
+        let on_host = identity(&ca, 2).on_host().unwrap();
+        let command = quic(on_host).router(router_for_roles()).start().unwrap();
+        introduce(&command, &one);
+        command
+    };
+    check_role(&command(), crate::identity::Role::Operator).await;
+    assert!(one.peer(2).is_none());
+    one.deny(2);
+    let error = echo(&command(), 1, ctx(5_000)).await.unwrap_err();
+    assert!(error.to_string().contains("removed"), "{error}");
+}
