@@ -82,6 +82,7 @@ replace_disk() {
 }
 
 replace_issuer() {
+    age_the_copy
     lose-host node1
     working
     new-host node1
@@ -130,6 +131,7 @@ last_backup() {
 }
 
 lose_everything() {
+    age_the_copy
     for host in node1 node2 node3; do lose-host $host; done
     for host in node1 node2 node3; do new-host $host; done
     prepare 1 2 3
@@ -227,6 +229,18 @@ prepare() {
     done
     commands=$(block install.md useradd)
     sh -euc "$(printf '%s\n' "$commands" | sed "s/ in 1 2 3;/ in $*;/")"
+}
+
+# Makes the copy of /etc/rivven look months old: its certificate has expired, and node 1 has changed its key since.
+age_the_copy() {
+    mkdir aged
+    tar -C aged -xf rivven-etc.tar
+    LD_PRELOAD=/usr/lib/$(uname -m)-linux-gnu/faketime/libfaketimeMT.so.1 FAKETIME=-500d \
+        rivven-node cert issue --ca aged/rivven/ca --node 1 --host node1
+    prints 'will expire' sh -c '! openssl x509 -checkend 0 -noout -in aged/rivven/ca/node-1/node.pem'
+    cp aged/rivven/ca/node-1/node.pem aged/rivven/ca/node-1/node.key aged/rivven/tls
+    tar -C aged -rf rivven-etc.tar --owner rivven --group rivven rivven/tls/node.pem rivven/tls/node.key
+    rm -r aged
 }
 
 # Gives the client a file of authorities.
