@@ -417,5 +417,5 @@ fn lost(effect: &str) -> Failure {
 
 fn interrupted(cause: &str) -> Failure {
     let cause = format!("interrupted by {cause} while waiting, so the command did not run");
-    Failure::new(codes::INTERRUPTED, cause)
+    Failure::new(codes::INTERRUPTED, cause).with_remedy("run it again if it is still needed")
 }
