@@ -1,7 +1,7 @@
 //! Checks ranges and relations between values, and derives the values that are not given.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
     num::NonZeroU64,
     ops::{Range, RangeInclusive},
@@ -396,9 +396,10 @@ pub(super) fn effective(config: &ClusterConfig) -> ClusterConfig {
     }
     if gossip.known_peers.is_empty() && gossip.bind_port != 0 {
         let peers = config.raft.peers.iter();
+        let mut seen = BTreeSet::new();
         for peer in peers.filter_map(|peer| with_port(peer, gossip.bind_port)) {
             // Peers on one host differ only in their ports and would appear several times.
-            if !full.gossip.known_peers.contains(&peer) {
+            if seen.insert(peer.clone()) {
                 full.gossip.known_peers.push(peer);
             }
         }
