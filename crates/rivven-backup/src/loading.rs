@@ -18,7 +18,7 @@ use futures_util::{StreamExt as _, stream};
 use rivven_cluster::{
     Cluster, Consistency, NodeId, PartitionManager, StartError, TopicSpec, disk,
     identity::Authorities,
-    topics::{Partition, PartitionMap, TopicChange},
+    topics::{NodeStatus, Partition, PartitionMap, TopicChange},
     transport::Provider,
 };
 use rivven_log::RESTORING_SETTING;
@@ -117,7 +117,10 @@ impl Loader {
                     self.store(&order).await?;
                     self.report.set_obstacle(&topic.name, None);
                 }
-                Step::Wait(nodes) => awaited.get_or_insert_default().extend(nodes),
+                Step::Wait(nodes) => {
+                    awaited.get_or_insert_default().extend(nodes);
+                    self.report.set_obstacle(&topic.name, None);
+                }
                 Step::Blocked(blocker) => {
                     let obstacle = Obstacle::of_blocker(&blocker, &order.origin, &topic.name);
                     self.report.set_obstacle(&topic.name, Some(obstacle));
@@ -204,7 +207,15 @@ impl Loader {
                 .collect(),
         });
         let waits_for_all = self.report.waits_for_all();
-        (step::next(topic, view.as_ref(), waits_for_all), view)
+        let (active, absent): (Vec<_>, Vec<_>) =
+            map.nodes().partition(|node| node.status == NodeStatus::Active);
+        match step::next(topic, view.as_ref(), waits_for_all) {
+            Step::Create if waits_for_all && active.len() < usize::from(topic.replicas) => {
+                let nodes = absent.iter().map(|node| node.registration.start().node);
+                (Step::Wait(nodes.collect()), view)
+            }
+            step => (step, view),
+        }
     }
 
     async fn ends(&self, topic: &str, partition: u32) -> BTreeMap<NodeId, u64> {

@@ -64,6 +64,8 @@ pub struct OrderedTopic {
     pub name: String,
     /// Whether the topic is younger than the restored keys, and must still be created.
     pub is_new: bool,
+    /// Replication factor that the topic was saved with.
+    pub replicas: u16,
     /// Records to load.
     pub records: OrderedSource,
 }

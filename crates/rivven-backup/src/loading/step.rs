@@ -153,6 +153,7 @@ mod tests {
         OrderedTopic {
             name: "orders".to_owned(),
             is_new,
+            replicas: 2,
             records: OrderedSource::Saved {
                 source: "5/6/7".to_owned(),
                 partitions: 2,

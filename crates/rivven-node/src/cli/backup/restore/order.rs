@@ -181,6 +181,7 @@ impl Load {
                     self.order.topics.push(OrderedTopic {
                         name: name.clone(),
                         is_new,
+                        replicas: saved.info.replication_factor,
                         records: OrderedSource::Saved {
                             source: RestoreTarget::source(saved, selection.until_ms),
                             partitions: saved.partitions.len(),
@@ -230,6 +231,7 @@ impl Load {
         self.order.topics.push(OrderedTopic {
             name: name.to_owned(),
             is_new: false,
+            replicas: 0,
             records: OrderedSource::Refused {
                 cause: cause.to_owned(),
             },
