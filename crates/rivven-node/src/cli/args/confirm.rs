@@ -24,9 +24,11 @@ pub(crate) fn is_confirmed(word: &str, flag: Option<&str>, question: &str) -> io
 /// Checking for a terminal is not enough, because a script that was started at a terminal inherits that terminal. So
 /// this function also checks that the process is the leader of its process group. An interactive shell starts each
 /// command in a process group of its own, whereas a script does not.
+///
+/// The group is 0 if its leader is outside the PID namespace, as under `nsenter`. `rustix` cannot return that.
 pub(crate) fn is_typed() -> bool {
     #[cfg(unix)]
-    if rustix::process::getpgrp() != rustix::process::getpid() {
+    if nix::unistd::getpgrp() != nix::unistd::getpid() {
         return false;
     }
     io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal()
