@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{Consistency, keys::LeaseId};
+use rivven_cluster::{Consistency, Kv, WriteError, keys::LeaseId};
 use rivven_types::codes;
+use tokio::time::Instant;
 
 use super::{
     Call,
@@ -127,9 +128,23 @@ operation! {
 
 async fn renew(RenewLease { id: lease, options }: RenewLease, call: Call) -> Result<LeaseIdBody, ApiError> {
     let timeout = renewal_timeout(&call, LeaseId(lease)).await;
-    let kv = options.kv(&call).with_timeout(timeout);
-    kv.renew_lease(LeaseId(lease)).await?;
+    renew_within(&options.kv(&call), LeaseId(lease), timeout).await?;
     Ok(LeaseIdBody { lease })
+}
+
+/// Renews `lease`, and asks the next leader if the first one fails before it answers. A second renewal is harmless.
+async fn renew_within(kv: &Kv, lease: LeaseId, timeout: Duration) -> Result<(), WriteError> {
+    let began = Instant::now();
+    let first = kv.clone().with_timeout(timeout).renew_lease(lease).await;
+    let left = timeout.saturating_sub(began.elapsed());
+    if left.is_zero() || !matches!(first, Err(WriteError::Unknown { .. })) {
+        return first;
+    }
+    match kv.clone().with_timeout(left).renew_lease(lease).await {
+        settled @ (Ok(()) | Err(WriteError::Refused(_))) => settled,
+        // The first attempt may still have taken effect.
+        Err(_) => first,
+    }
 }
 
 /// By default a renewal waits for a third of its lease, so that the caller still has time for another node.
