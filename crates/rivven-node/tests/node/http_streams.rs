@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use rivven_cluster::{Client, ClientConfig, NodeId};
 use rivven_group::{Groups, Subscription};
 use serde_json::{Value, json};
@@ -228,20 +228,21 @@ async fn an_append_is_repeated_at_other_nodes_and_leaders(caller: &mut Caller) {
     );
     let second = caller.append(node, &first["producer"], "second").await;
     assert!(second["records"].is_array(), "{second}");
-    until("exactly two appends are stored", async || {
-        let mut values = Vec::new();
-        for partition in 0..2 {
-            let read = format!("GET records/pay?partition={partition}");
+    let mut values = Vec::new();
+    for partition in 0..2 {
+        // A page may end before the last record.
+        let mut offset = json!(0);
+        loop {
+            let read = format!("GET records/pay?partition={partition}&offset={offset}");
             let page = caller.ask(node, &read, &Value::Null).await;
-            let records = page["records"].as_array().context(page.clone())?;
+            let records = page["records"].as_array().unwrap_or_else(|| panic!("{page}"));
+            if records.is_empty() {
+                break;
+            }
             values.extend(records.iter().map(|record| record["value"].to_string()));
+            offset = page["next_offset"].clone();
         }
-        values.sort();
-        ensure!(
-            values == [[r#""first""#; 6], [r#""second""#; 6]].concat(),
-            "{values:?}"
-        );
-        Ok(())
-    })
-    .await;
+    }
+    values.sort();
+    assert_eq!(values, [[r#""first""#; 6], [r#""second""#; 6]].concat());
 }
