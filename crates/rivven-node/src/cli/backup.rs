@@ -4,7 +4,6 @@
 
 mod choice;
 pub(crate) mod directory;
-mod estimate;
 mod history;
 pub(crate) mod input;
 mod inspect;
@@ -26,7 +25,7 @@ use super::{args::origin::OriginArgs, failure::Failure, output::Output};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    Save(Box<save::SaveArgs>),
+    Save(Box<save::args::SaveArgs>),
     /// Show the versions that a directory has of the keys and of each topic, or the contents of one file. Needs no node.
     List {
         /// Directory of backups, file with one backup, or - for standard input.

@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use clap::Args;
 use rivven_admin::internal::ops;
 use rivven_cluster::{
     lifecycle::{BackupKind, BackupNote, BackupRun, BackupVolume},
@@ -14,10 +13,10 @@ use rivven_cluster::{
 };
 use rivven_types::codes;
 
-use super::STANDARD_OUTPUT;
+use super::args::{KeysArgs, STANDARD_OUTPUT};
 use crate::{
     cli::{
-        args::{ChangeArgs, HttpArgs, server::ServerArgs},
+        args::{ChangeArgs, server::ServerArgs},
         backup::{
             partial::{finish, partial_file},
             report,
@@ -33,31 +32,6 @@ use crate::{
 /// Timeout for the node's first answer. It is longer than the node's own timeout of 600 s for a snapshot. A slow
 /// snapshot therefore times out on the node first, and the node can report the cause.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(630);
-
-/// Heading of the arguments in the help.
-const HEADING: &str = "With --only keys";
-
-#[derive(Debug, Args)]
-pub(super) struct KeysArgs {
-    /// Save the asked node's own copy of the data, which needs no quorum. The backup may lack acknowledged writes.
-    #[arg(long, help_heading = HEADING)]
-    stale: bool,
-    /// Leave out your program's replicated states, as when one cannot be saved.
-    #[arg(long, help_heading = HEADING)]
-    without_states: bool,
-    /// Replace an existing file.
-    #[arg(long, help_heading = HEADING)]
-    force: bool,
-    #[command(flatten)]
-    http: HttpArgs,
-}
-
-impl KeysArgs {
-    /// Whether the user has given any of these options.
-    pub(super) const fn is_given(&self) -> bool {
-        self.stale || self.without_states || self.force || self.http.is_given()
-    }
-}
 
 pub(super) fn run(path: &Path, args: &KeysArgs, server: ServerArgs, out: &mut Output) -> Result<(), Failure> {
     let source = Source {

@@ -11,7 +11,7 @@ use rivven_cluster::{
 use rivven_types::{codes, internal::size};
 use serde_json::json;
 
-use super::{JobArgs, STANDARD_OUTPUT, SaveArgs};
+use super::args::{JobArgs, STANDARD_OUTPUT, SaveArgs};
 use crate::cli::{
     backup::records::common::{Session, TopicRow, fail_with_any, show_topics, with_progress},
     failure::Failure,

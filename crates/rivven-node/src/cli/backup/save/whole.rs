@@ -16,14 +16,11 @@ use rivven_cluster::{
 use rivven_types::{codes, internal::size};
 use serde_json::json;
 
-use super::{SaveArgs, keys, records};
+use super::{args::SaveArgs, estimate, keys, records};
 use crate::{
     cli::{
         args::ChangeArgs,
-        backup::{
-            estimate,
-            records::common::{Session, with_progress},
-        },
+        backup::records::common::{Session, with_progress},
         failure::Failure,
         kv::connection::ConnectArgs,
         output::{Output, remark, shown},

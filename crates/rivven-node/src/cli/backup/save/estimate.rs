@@ -8,8 +8,9 @@ use rivven_log::{LogClient, LogError, PartitionLog};
 use rivven_types::internal::size;
 use serde_json::json;
 
-use super::{records::common::Session, save::JobArgs};
+use super::args::JobArgs;
 use crate::cli::{
+    backup::records::common::Session,
     failure::Failure,
     output::{Output, table},
 };
