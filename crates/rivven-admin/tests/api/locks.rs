@@ -25,6 +25,24 @@ async fn programs_see_and_share_locks() {
     Box::pin(values(admin, &leases)).await;
     Box::pin(listings(admin, &leases)).await;
     Box::pin(keys(admin, &leases[0])).await;
+    Box::pin(few_keys(admin)).await;
+}
+
+async fn few_keys(admin: Caller<'_>) {
+    let grants = json!({ "name": "few", "role": "client", "write": ["w/", "rivven/locks/own"] });
+    let token = admin.ok("POST /v1/tokens", grants).await;
+    let few = Caller(admin.0, token["token"].as_str().unwrap());
+    let count = |prefix: &str| json!({ "compare": [{ "key": prefix, "prefix_count": 0 }] });
+    few.ok("POST /v1/txn", count("w/")).await;
+    few.refused("POST /v1/txn", count("w"), "403 key-not-granted")
+        .await;
+    for request in [
+        "GET /v1/locks",
+        "GET /v1/elections?prefix=own",
+        "GET /v1/watch?key=k",
+    ] {
+        few.refused(request, "", "403 key-not-granted").await;
+    }
 }
 
 /// Leases of the holders of the lock `name`, and those of its waiters.
