@@ -250,7 +250,11 @@ async fn every_route_refuses_a_missing_grant_the_largest_and_the_deepest_input_a
     let routes = node.routes();
     let stranger = node.token("stranger", "--role client --read other/");
     for route in &routes {
-        if !route.is_open {
+        if route.request == "GET /v1/members?" {
+            // Every role may list the members, and nobody without a credential.
+            node.ok(&stranger, &route.request, b"");
+            node.refuses("wrong", &route.request, b"", 401);
+        } else if !route.is_open {
             node.refuses(&stranger, &route.request, b"", 403);
         }
         if !route.is_read() {
