@@ -4,7 +4,7 @@ use std::{fs, process::Command};
 
 use anyhow::ensure;
 use rivven_cluster::{Client, ClientConfig, NodeId};
-use rivven_group::{Groups, Subscription};
+use rivven_group::{Group, Groups, MemberId, Subscription};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -93,24 +93,43 @@ async fn consumers_share_a_group_with_rust_and_repeated_appends_are_stored_once(
     Box::pin(an_append_is_repeated_at_other_nodes_and_leaders(&mut caller)).await;
 }
 
-async fn a_partition_moves_to_a_worker_in_rust(caller: &Caller) {
-    let join = json!({"topics": ["pay"], "name": "web", "session_ms": 120_000, "revoke_timeout_ms": 120_000});
-    // A join without an answer leaves a member of this name behind, so wait for the coordinator with a harmless step.
-    caller
-        .ask(1, "DELETE consumers/billing?member=nobody", &Value::Null)
-        .await;
-    let joined = caller.ask(1, "POST consumers/billing", &join).await;
-    let alone = caller.assigned(joined, 2).await;
+/// Removes the member `name`, which a join without an answer may have left behind.
+async fn remove(group: &Group, name: &str) -> anyhow::Result<()> {
+    for member in group.describe().await? {
+        if let Some(id) = member.id.filter(|_| member.name == name) {
+            group.leave(&MemberId::named(name, id), false).await?;
+        }
+    }
+    Ok(())
+}
 
+async fn a_partition_moves_to_a_worker_in_rust(caller: &Caller) {
     let server = caller.shell.server().parse().unwrap();
     let config = ClientConfig::new(caller.shell.0.dir().join("tls/client-app"), vec![server]);
     let client = Client::connect(config).await.unwrap();
     let group = Groups::from(&client).group("billing").unwrap();
-    let member = group.describe().await.unwrap().remove(0);
-    assert_eq!(member.name, "web");
-    assert_eq!(member.client.as_deref(), Some("token/shop"));
-    let subscription = Subscription::topics(["pay"]).session(LIMIT);
-    let mut worker = group.join(subscription).await.unwrap();
+
+    let join = json!({"topics": ["pay"], "name": "web", "session_ms": 600_000, "revoke_timeout_ms": 600_000});
+    let joined = until("a consumer joins over HTTP", async || {
+        remove(&group, "web").await?;
+        let answer = caller.ask(1, "POST consumers/billing", &join).await;
+        ensure!(answer["member"].is_string(), "{answer}");
+        Ok(answer)
+    })
+    .await;
+    let alone = caller.assigned(joined, 2).await;
+    let members = until("the members are read", async || Ok(group.describe().await?)).await;
+    assert_eq!(members[0].name, "web");
+    assert_eq!(members[0].client.as_deref(), Some("token/shop"));
+
+    let mut worker = until("a worker joins in Rust", async || {
+        remove(&group, "rust").await?;
+        let subscription = Subscription::topics(["pay"])
+            .session(LIMIT)
+            .revoke_timeout(5 * LIMIT);
+        Ok(group.join_as("rust", subscription).await?)
+    })
+    .await;
 
     let shared = caller.assigned(alone.clone(), 1).await;
     let kept = &shared["partitions"][0];
@@ -121,10 +140,11 @@ async fn a_partition_moves_to_a_worker_in_rust(caller: &Caller) {
     let claim = timeout(LIMIT, worker.next()).await.unwrap().unwrap();
     assert_eq!(claim.partition().number, revoked["partition"]);
     assert!(claim.token() > revoked["token"].as_u64().unwrap());
-    assert_eq!(claim.offset().await.unwrap(), Some(5.into()));
+    let offset = until("the offset is read", async || Ok(claim.offset().await?)).await;
+    assert_eq!(offset, Some(5.into()));
     assert_eq!(caller.commit(&shared, revoked, 6).await["code"], "member-fenced");
 
-    claim.commit(7_u64).await.unwrap();
+    until("the worker commits", async || Ok(claim.commit(7_u64).await?)).await;
     let offsets = caller.ask(1, "GET consumers/billing/offsets", &Value::Null).await;
     assert_eq!(offsets["offsets"][0]["offset"], 7, "{offsets}");
 
