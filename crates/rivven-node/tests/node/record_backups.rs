@@ -341,6 +341,13 @@ async fn scheduled_backups_bring_back_keys_records_and_positions_after_all_disks
     site.run(&format!("{restore} --ca old-tls"));
 
     assert_eq!([site.read("orders"), site.read("paid")], expected);
+    // The lease of the lost cluster's coordinator must end first.
+    until("the groups have a coordinator", async || {
+        let (text, exit) = said(site.command("consume orders --group probe --exit").output()?);
+        ensure!(exit == Some(0), text);
+        Ok(())
+    })
+    .await;
     assert_eq!(site.read("paid --group billing").len(), 7);
     assert_eq!(site.run("kv get greeting"), "hello");
     let client = connect(&site.0.0, "reader").await;

@@ -97,6 +97,7 @@ echo soup | as_client produce orders"#;
 /// Reads them with the certificate from before the restore.
 const READ_RECORDS: &str = r#"
 healthy
+retry as_client consume orders --group probe --exit
 [ "$(as_client consume orders --exit | xargs)" = 'pizza soup' ]
 [ "$(as_client consume orders --group billing --exit)" = soup ]
 kubectl exec rivven-0 -- rivven-node topic delete orders"#;
