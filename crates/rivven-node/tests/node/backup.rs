@@ -1,4 +1,4 @@
-//! Tests of `snapshot`, `check` and `recover` with the real program.
+//! Tests of `backup` with keys alone, `check` and `recover` with the real program.
 
 use std::{
     fs,
@@ -44,8 +44,11 @@ async fn fill(client: &mut AdminClient, keys: std::ops::Range<u64>) {
 
 async fn check(client: &mut AdminClient, keys: std::ops::Range<u64>) {
     for key in keys {
-        let found = client.get(&format!("k{key:04}"), ReadLevel::Linearizable).await;
-        assert_eq!(found.unwrap().unwrap().value, format!("{key}-").repeat(200));
+        let name = format!("k{key:04}");
+        // An election can take longer than one request may.
+        let read = async || Ok(client.get(&name, ReadLevel::Linearizable).await?);
+        let found = until("the read is answered", read).await;
+        assert_eq!(found.unwrap().value, format!("{key}-").repeat(200));
     }
 }
 
