@@ -57,11 +57,16 @@ async fn nodes_are_drained_and_restarted_one_after_the_other_without_a_failed_wr
     let text = prints(&mut ask(&harness, 1, "leader transfer --to 3"));
     assert_eq!(text, "node 3 leads Raft\n");
     prints(&mut ask(&harness, 3, "node drain 1 --wait"));
-    let (text, _) = said(ask(&harness, 3, "status").output().unwrap());
-    assert!(
-        text.contains("node 1 is drained") && text.contains("follower, drained"),
-        "{text}"
-    );
+    // On a busy machine, a drained node may win an election before it hands over again.
+    until("node 1 is a drained follower", async || {
+        let (text, _) = said(ask(&harness, 3, "status").output()?);
+        anyhow::ensure!(
+            text.contains("node 1 is drained") && text.contains("follower, drained"),
+            text
+        );
+        Ok(())
+    })
+    .await;
     until("node 2 leads nothing", async || {
         let second = "node drain 2 --wait --timeout 1s";
         let text = fails(&mut ask(&harness, 3, second), 1, "not-safe-to-stop");

@@ -33,13 +33,20 @@ async fn filled(nodes: u64, volume_mib: u64, topic: &str) -> Option<(Shell, Vec<
     }
     let shell = Shell::start_prepared(harness).await;
     prints(&mut shell.admin(&format!("topic create logs {topic}")));
-    until("appends are refused", async || {
-        let errors = String::from_utf8(produce(&shell, 200).output()?.stderr)?;
-        ensure!(errors.contains("is full"), errors);
-        Ok(())
-    })
-    .await;
-    Some((shell, volumes))
+    // Each round appends over 3 MiB. The volume limits their number, so that a slow machine may take its time.
+    for _ in 0..volume_mib / 3 {
+        let is_full = until("a round is stored or refused", async || {
+            let output = produce(&shell, 200).output()?;
+            let errors = String::from_utf8(output.stderr)?;
+            let is_full = errors.contains("is full");
+            ensure!(is_full || output.status.success(), errors);
+            Ok(is_full)
+        });
+        if is_full.await {
+            return Some((shell, volumes));
+        }
+    }
+    panic!("the nodes have accepted more than their volumes hold");
 }
 
 /// Command that appends records of 16 KiB, spread over the partitions.

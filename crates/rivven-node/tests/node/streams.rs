@@ -425,7 +425,8 @@ async fn the_texts_of_users_do_not_control_a_terminal() {
 async fn consume_prints_all_that_can_be_read_and_then_fails() {
     let mut shell = Shell::start(3).await;
     prints(&mut shell.admin("topic create wide --partitions 12 --replication-factor 1"));
-    let lines = (0..12).map(|number| format!("{}\n", json!({"partition": number, "value": "tea"})));
+    let record = |number: u32| json!({"partition": number, "value": number.to_string()});
+    let lines = (0..12).map(|number| format!("{}\n", record(number)));
     shell.app("produce wide --json", String::from_iter(lines).as_bytes());
     prints(
         &mut shell
@@ -470,9 +471,13 @@ async fn consume_prints_all_that_can_be_read_and_then_fails() {
         Ok(())
     })
     .await;
-    for words in [
-        "consume wide -e --timeout 4s",
-        "consume wide -e --timeout 4s -g billing",
+    let left = (0_u32..)
+        .zip(&topic.partitions)
+        .filter(|(_, of)| of.leader != Some(3));
+    let readable = Vec::from_iter(left.map(|(number, _)| number));
+    for (words, is_in_group) in [
+        ("consume wide -e --timeout 4s", false),
+        ("consume wide -e --timeout 4s -g billing", true),
     ] {
         let output = shell.client("app", words, b"").output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
@@ -480,9 +485,17 @@ async fn consume_prints_all_that_can_be_read_and_then_fails() {
             said.contains(&format!("cannot read {lost} of 12 partitions")),
             "{said}"
         );
+        let printed = String::from_utf8_lossy(&output.stdout);
+        let mut printed = Vec::from_iter(printed.lines().map(|line| line.parse::<u32>().unwrap()));
+        printed.sort_unstable();
+        // A member that loses its partitions before it has committed gets their records again.
+        if is_in_group {
+            printed.dedup();
+        }
         assert_eq!(
-            (output.status.code(), &output.stdout),
-            (Some(1), &b"tea\n".repeat(12 - lost))
+            (output.status.code(), &printed),
+            (Some(1), &readable),
+            "{words}: {said}"
         );
     }
     let output = shell
