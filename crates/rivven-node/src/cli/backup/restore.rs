@@ -5,10 +5,10 @@ mod order;
 mod series;
 mod unpack;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use rivven_types::codes;
+use rivven_types::{codes, internal::ShellCommand};
 
 use self::series::{choose_records, follow_keys};
 use super::{
@@ -18,7 +18,9 @@ use super::{
     target::Target,
 };
 use crate::cli::{
+    data_dir::staged,
     failure::Failure,
+    home::Home,
     output::{Output, remark},
 };
 
@@ -57,7 +59,7 @@ pub(crate) struct RestoreArgs {
 }
 
 pub(super) fn run(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
-    let mut records = args.records;
+    let records = args.records;
     if let Some(config) = args.config {
         let tls_dir = records.connection.server().tls_dir;
         let target = Target::load(config, tls_dir, args.data_dir, args.keep_certificates)?;
@@ -68,8 +70,39 @@ pub(super) fn run(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
         };
         return cluster::run(&target, &request, out);
     }
+    let is_whole = records.topics.is_empty() && records.target.is_default();
+    let path = records.path.clone();
+    restore_topics(records, args.cluster.as_deref(), out).map_err(|failure| {
+        let advice = Home::find().ok().filter(|_| is_whole).and_then(|home| {
+            let data_dir = home.config().ok()?.data_dir?;
+            whole_restore_advice(&path, &home.config_file(), &data_dir)
+        });
+        match advice {
+            Some(advice) => failure.and_remedy(advice),
+            None => failure,
+        }
+    })
+}
+
+/// Remedy on a host whose node has no cluster. The command does not take that node's file by itself, because the node may
+/// only wait to join, and a restore would then create a second cluster.
+fn whole_restore_advice(path: &Path, config: &Path, data_dir: &Path) -> Option<String> {
+    let command = ShellCommand::new("rivven-node backup restore")
+        .operand(path.display())
+        .option("--config", config.display());
+    (!staged::is_member(data_dir)).then(|| {
+        format!("The node of this host belongs to no cluster. If the whole cluster is lost, run `{command}`")
+    })
+}
+
+/// Restores into the running cluster.
+fn restore_topics(
+    mut records: records::RestoreArgs,
+    cluster: Option<&str>,
+    out: &mut Output,
+) -> Result<(), Failure> {
     if is_stream(&records.path) {
-        if args.cluster.is_some() {
+        if cluster.is_some() {
             let cause = "--cluster chooses among the backups of a directory";
             return Err(
                 Failure::new(codes::WRONG_USAGE, cause).with_remedy("leave it out for a file or a pipe")
@@ -77,7 +110,7 @@ pub(super) fn run(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
         }
         return records::run(&records, out);
     }
-    let directory = Directory::read(&records.path, args.cluster.as_deref())?;
+    let directory = Directory::read(&records.path, cluster)?;
     let follow = async |session: &mut Session| follow_keys(session, &directory, &records).await;
     if let Some((dir, number)) = Session::run(&records.connection, follow)? {
         remark(&format!(
@@ -91,4 +124,19 @@ pub(super) fn run(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
         (records.path, records.other_dirs) = Session::run(&records.connection, choose)?;
     }
     records::run(&records, out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_host_without_a_cluster_is_advised_to_restore_everything() {
+        let dir = tempfile::tempdir().unwrap();
+        let advice = || whole_restore_advice(Path::new("saved"), Path::new("node.yaml"), dir.path());
+        let command = "`rivven-node backup restore saved --config node.yaml`";
+        assert!(advice().unwrap().ends_with(command));
+        std::fs::write(dir.path().join("log.redb"), "").unwrap();
+        assert_eq!(advice(), None);
+    }
 }

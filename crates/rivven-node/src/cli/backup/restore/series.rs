@@ -57,8 +57,8 @@ pub(super) async fn choose_records(
         && directory.series.iter().any(|series| !series.keys.is_empty())
     {
         remark(
-            "warning: without --config, the command restores no key or state, and the cluster was not restored from a backup. If it has lost \
-             those too, stop its nodes, and run `backup restore DIR --config FILE` on empty disks",
+            "warning: without --config, the command restores no key or state, and the cluster was not restored from a backup. If \
+             it has lost those too, add --config with the file of a node that has no data",
         );
     }
     let restore = refoundings.first().filter(|last| last.cause != "recovered");
