@@ -37,11 +37,25 @@ impl AdminClient {
         // The server refuses this request for its missing token, and names the token file in the answer. HEAD asks for
         // no data, so the audit log records no attempt to read a backup.
         let target = ops::Snapshot::default().encode().target;
-        let refusal = anonymous
+        let mut refusal = anonymous
             .exchange_once(Method::HEAD, &target, Bytes::new())
             .await?;
         if refusal.status != StatusCode::UNAUTHORIZED {
-            return Err(self.refused(&refusal));
+            // An answer to HEAD has no body, so another request fetches the cause, such as a start that has not ended.
+            let status = ops::Status.encode().target;
+            let answer = anonymous
+                .exchange_once(Method::GET, &status, Bytes::new())
+                .await?;
+            if !answer.status.is_success() && answer.status != StatusCode::UNAUTHORIZED {
+                return Err(self.refused(&answer));
+            }
+            // The cause has passed.
+            refusal = anonymous
+                .exchange_once(Method::HEAD, &target, Bytes::new())
+                .await?;
+        }
+        if refusal.status != StatusCode::UNAUTHORIZED {
+            return Err(self.not_understood(format_args!("it has the status {}", refusal.status)));
         }
         Ok(file_named_in(&refusal))
     }

@@ -85,6 +85,9 @@ async fn a_node_that_starts_lives_and_says_why_it_is_not_ready() {
             "{path}: {status} {text}"
         );
     }
+    // A command that changes something asks for the token file first.
+    let refused = AdminClient::new(spec.admin).token_file().await.unwrap_err();
+    assert_eq!(refused.code(), "node-starting", "{refused}");
     let status = harness.node_mut(1).unwrap().terminate(STOP_GRACE).await.unwrap();
     assert!(status.success(), "{status}");
 }
