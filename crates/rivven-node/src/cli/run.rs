@@ -40,7 +40,8 @@ use super::{
     args::{RunArgs, host::HostNode},
     data_dir::staged,
     failure::{Failure, unusable_token},
-    output::Output,
+    home::pending::PendingJoin,
+    output::{Output, joined},
     runtime::block_on,
 };
 use crate::{
@@ -95,11 +96,6 @@ pub(crate) fn run(args: &RunArgs, setup: Setup<'_>, out: &mut Output) -> Result<
         if args.end_with_stdin {
             stop.watch_stdin()?;
         }
-        tokio::select! {
-            biased;
-            obtained = Box::pin(first_certificate::obtain(&config)) => obtained?,
-            _ = stop.requested() => return Ok(Ending::Stopped),
-        }
         #[cfg(unix)]
         open_files::raise_limit();
         let reload = Reload::new(hangup, args.clone(), loaded, sections, replace_filter);
@@ -129,6 +125,11 @@ async fn serve(node: Prepared, mut stop: Stop, reload: Reload, own: &Lifecycle) 
     if app.has_slow_values() {
         activity.insert_str(0, "its program creates shared values, and then ");
     }
+    let pending = PendingJoin::load(&config.tls_dir.clone().unwrap_or_default())?;
+    if let Some(pending) = &pending {
+        let issuers = joined(pending.token.addresses(), ", ");
+        activity = format!("it waits for its certificate from {issuers}, and then {activity}");
+    }
     let anonymous = config.admin.anonymous;
     let open_metrics = metrics.clone().filter(|_| anonymous != AnonymousAccess::Health);
     let startup = Startup::new(activity, open_metrics);
@@ -155,6 +156,11 @@ async fn serve(node: Prepared, mut stop: Stop, reload: Reload, own: &Lifecycle) 
         .sibling()
         .spawn_loop("reload", reload.run(startup.clone(), token_file.clone()));
 
+    tokio::select! {
+        biased;
+        obtained = Box::pin(first_certificate::obtain(config.node_id, pending)) => obtained?,
+        _ = stop.requested() => return Ok(Ending::Stopped),
+    }
     let Some(cluster) = start(app.launch(config.clone(), Some(own.clone())), &mut stop).await? else {
         return Ok(Ending::Stopped);
     };

@@ -1,5 +1,6 @@
 //! `rivven-node init` and `join`: set up this host's node, so that `run` needs no argument.
 
+mod host;
 pub(crate) mod init;
 pub(crate) mod join;
 
@@ -27,6 +28,8 @@ const SERVICE_USER: &str = "rivven";
 #[derive(Clone, Debug, Args)]
 struct HostArgs {
     /// DNS name or IP address at which nodes and clients reach this host.
+    ///
+    /// It must be an address of this machine, unless you add `--set advertise_address=HOST:9093`, as behind NAT.
     ///
     /// The node's certificate names it. Repeat the option to add further names to the certificate, such as that of a
     /// load balancer.
@@ -65,6 +68,26 @@ impl HostArgs {
         }
         config.validate()?;
         Ok(config)
+    }
+
+    /// Refuses a first host that is not this machine. `--set advertise_address` vouches for the address.
+    fn check_is_own(&self, config: &ClusterConfig) -> Result<(), Failure> {
+        let address = config.advertise_address.as_ref().filter(|_| !self.sets_address());
+        address.map_or(Ok(()), host::check_is_own)
+    }
+
+    /// Host that `config` advertises, if these arguments name another one.
+    fn other_host(&self, config: &ClusterConfig) -> Option<HostName> {
+        let configured = HostName::of(config.advertise_address.as_ref()?)?;
+        (!self.sets_address() && self.hosts.first() != Some(&configured)).then_some(configured)
+    }
+
+    fn sets_address(&self) -> bool {
+        let mut keys = self
+            .settings
+            .iter()
+            .map(|(key, _)| key.strip_prefix("cluster.").unwrap_or(key));
+        keys.any(|key| key == "advertise_address")
     }
 }
 

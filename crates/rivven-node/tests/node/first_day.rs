@@ -109,9 +109,23 @@ async fn three_commands_make_a_cluster_and_one_token_replaces_a_host() {
     // Node 2 joins and starts before the issuer runs, and node 3 afterwards.
     assert!(prints(&mut hosts.join(2, tokens[0], "1s")).contains("when it starts"));
     let second = hosts.start(2);
+    until("node 2 says what it waits for", async || {
+        let url = format!("http://{}/readyz", hosts.ports(2).admin.health_address);
+        let (shown, _) = said(
+            Command::new("curl")
+                .args(["--silent", "--noproxy", "*", &url])
+                .output()?,
+        );
+        ensure!(shown.contains("waits for its certificate"), shown);
+        Ok(())
+    })
+    .await;
     let first = hosts.start(1);
     prints(&mut hosts.join(3, tokens[1], "1m"));
     assert!(hosts.home(3).join("tls/node.pem").exists());
+    let mut renamed = hosts.on(3, "join --host localhost");
+    renamed.stdin(File::open(hosts.0.dir().join("token")).unwrap());
+    assert!(fails(&mut renamed, 1, "already-set-up").contains("for the host 127.0.0.1"));
     let third = hosts.start(3);
     hosts.until_says(2, "status", "survives 1 more").await;
     hosts.until_done(2, "status").await;
@@ -141,7 +155,7 @@ async fn three_commands_make_a_cluster_and_one_token_replaces_a_host() {
     fs::remove_dir_all(hosts.home(3)).unwrap();
     fails(&mut hosts.join(3, tokens[1], "1m"), 1, "join-token-used");
     let token = hosts.until_done(1, "cert join-token --node 3 --replace").await;
-    prints(&mut hosts.join(3, &token, "1m"));
+    prints(&mut hosts.join(3, &format!("\"{}\"", token.trim()), "1m"));
     let third = hosts.start(3);
     hosts.until_says(3, "kv get greeting", "hello").await;
     hosts.until_says(3, "status", "survives 1 more").await;

@@ -67,6 +67,19 @@ impl PendingJoin {
         disk::replace(&self.tls_dir.join(FILE), text.as_bytes(), 0o600)
     }
 
+    /// Failure for a final `error` of [`Self::redeem`].
+    pub(crate) fn refusal(&self, error: JoinError) -> Failure {
+        let failure = Failure::from(error);
+        if failure.code() != codes::JOIN_TOKEN_USED {
+            return failure;
+        }
+        let node = self.token.node();
+        failure.with_remedy(format!(
+            "each host needs a token of its own, so repeat `rivven-node join` with an unused one. If no other host of yours \
+             has used this token, revoke node {node}, because someone else has its certificate"
+        ))
+    }
+
     /// Asks the issuers for up to `timeout`, and writes the certificate.
     pub(crate) async fn redeem(&self, timeout: Duration) -> Result<(), JoinError> {
         join_with_hosts(&self.token, &self.hosts, &self.tls_dir, timeout).await?;

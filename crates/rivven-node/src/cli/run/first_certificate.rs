@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use rivven_cluster::ClusterConfig;
+use rivven_cluster::NodeId;
 use tracing::{info, warn};
 
 use crate::{
-    cli::{failure::Failure, home::pending::PendingJoin},
+    cli::{failure::Failure, home::pending::PendingJoin, output::joined},
     supervisor::Supervisor,
 };
 
@@ -17,12 +17,12 @@ const ROUND: Duration = Duration::from_secs(10);
 /// for its peers.
 ///
 /// Cancel safety: the next start continues with the same key.
-pub(super) async fn obtain(config: &ClusterConfig) -> Result<(), Failure> {
-    let tls_dir = config.effective().tls_dir.unwrap_or_default();
-    let Some(pending) = PendingJoin::load(&tls_dir)? else {
+pub(super) async fn obtain(node_id: NodeId, pending: Option<PendingJoin>) -> Result<(), Failure> {
+    let Some(pending) = pending else {
         return Ok(());
     };
-    let node_id = config.node_id;
+    let issuers = joined(pending.token.addresses(), ", ");
+    info!(node_id, issuers, "waiting for the certificate of this node");
     let mut supervisor = Supervisor::from_env();
     loop {
         supervisor.waits("not ready: waiting for the node that issues certificates");
@@ -31,10 +31,7 @@ pub(super) async fn obtain(config: &ClusterConfig) -> Result<(), Failure> {
                 info!(node_id, "obtained the certificate of this node");
                 return Ok(());
             }
-            Err(error) if error.is_final() => {
-                let failure = Failure::from(error);
-                return Err(failure.and_remedy("give a new token to `rivven-node join`"));
-            }
+            Err(error) if error.is_final() => return Err(pending.refusal(error)),
             Err(error) => warn!(node_id, %error, "this node has no certificate yet; trying again"),
         }
     }

@@ -26,7 +26,7 @@ const CERTIFICATE_LIFE: Duration = Duration::from_hours(30 * 24);
 
 /// Set up the first node of a new cluster on this host, and print a join token for each other node.
 ///
-/// Give one token to `rivven-node join` on each other host, and start all nodes within a week. They found the cluster
+/// Give one token to `rivven-node join` on each other host, and start all nodes within a day. They found the cluster
 /// together. This node keeps the key of the certificate authority, and issues the certificates of the others.
 ///
 /// The files are in /etc/rivven for root, and in ~/.rivven for other users. RIVVEN_HOME names another directory.
@@ -61,6 +61,8 @@ pub(crate) fn run(args: &InitArgs, out: &mut Output) -> Result<(), Failure> {
     if let Some(found) = traces.iter().find(|path| path.exists()) {
         return Err(already_set_up(found));
     }
+
+    args.host.check_is_own(&config)?;
 
     create(&home)?;
     let founders = Vec::from_iter(FIRST_NODE..=NodeId::from(args.nodes));

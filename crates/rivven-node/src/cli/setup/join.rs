@@ -17,7 +17,7 @@ use rivven_cluster::{
 use rivven_transport::Provider;
 use rivven_types::codes;
 
-use super::{HostArgs, already_set_up, create, hand_over, how_to_start, not_written, write_config};
+use super::{HostArgs, already_set_up, create, hand_over, host, how_to_start, not_written, write_config};
 use crate::cli::{
     args::duration,
     failure::Failure,
@@ -65,6 +65,18 @@ pub(crate) fn run(args: &JoinArgs, out: &mut Output) -> Result<(), Failure> {
     }
     let tls_dir = config.tls_dir.clone().unwrap_or_default();
     let keeps_certificate = has_certificate(&config, &tls_dir, &token)?;
+    if !keeps_config {
+        args.host.check_is_own(&config)?;
+    } else if let Some(configured) = args.host.other_host(&config) {
+        let cause = format!("node {node} is set up for the host {configured}, and --host names another");
+        let remedy = format!(
+            "to change it, stop the node, and move {} and {} away. Then repeat this command with a new token from \
+             `rivven-node cert join-token --node {node}`",
+            home.config_file().display(),
+            tls_dir.display()
+        );
+        return Err(Failure::new(codes::ALREADY_SET_UP, cause).with_remedy(remedy));
+    }
 
     create(&home)?;
     let pending = PendingJoin {
@@ -90,7 +102,7 @@ pub(crate) fn run(args: &JoinArgs, out: &mut Output) -> Result<(), Failure> {
     if keeps_certificate {
         let dir = shown(&tls_dir);
         out.line(format_args!(
-            "the certificate is kept too; for a new key, delete {dir} and repeat the command"
+            "the certificate is kept too; for a new key, delete {dir} and repeat the command with an unused token"
         ));
     }
     if !is_certified {
@@ -135,8 +147,22 @@ fn has_certificate(config: &ClusterConfig, tls_dir: &Path, token: &JoinToken) ->
 fn redeem_or_store(pending: &PendingJoin, wait: Duration) -> Result<bool, Failure> {
     match block_on(async { Ok(pending.redeem(wait).await) })? {
         Ok(()) => Ok(true),
-        Err(error) if error.is_final() => Err(error.into()),
+        Err(error) if error.is_final() => Err(pending.refusal(error)),
         Err(_) if pending.token.expires_s() <= unix_ms() / 1_000 => Err(Failure::of(&TokenRefusal::Expired)),
+        Err(_)
+            if pending
+                .token
+                .addresses()
+                .iter()
+                .all(|issuer| host::resolve(issuer).is_err()) =>
+        {
+            let issuers = joined(pending.token.addresses(), ", ");
+            let cause =
+                format!("the token names the issuer {issuers}, which does not resolve on this machine");
+            let remedy = "make that name resolve here. If it is wrong, move the files of `rivven-node init` away, and \
+                          repeat that command with the right --host";
+            Err(Failure::new(codes::JOIN_UNREACHABLE, cause).with_remedy(remedy))
+        }
         Err(_) => {
             let stored = pending.store();
             stored.map_err(|error| not_written(&pending.tls_dir, &error))?;
@@ -173,5 +199,6 @@ fn read_token(file: Option<&Path>) -> Result<JoinToken, Failure> {
         let remedy = "give each host one line of the output of `rivven-node init`";
         return Err(Failure::new(codes::JOIN_TOKEN_UNREADABLE, cause).with_remedy(remedy));
     }
-    Ok(JoinToken::parse(&text)?)
+    // The command `echo` of Windows passes quotes on, and so does `jq` without `-r`.
+    Ok(JoinToken::parse(text.trim().trim_matches(['"', '\'']))?)
 }
