@@ -91,7 +91,7 @@ fn whole_restore_advice(path: &Path, config: &Path, data_dir: &Path) -> Option<S
         .operand(path.display())
         .option("--config", config.display());
     (!staged::is_member(data_dir)).then(|| {
-        format!("The node of this host belongs to no cluster. If the whole cluster is lost, run `{command}`")
+        format!("the node of this host belongs to no cluster. If the whole cluster is lost, run `{command}`")
     })
 }
 
