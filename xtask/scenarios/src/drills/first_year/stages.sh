@@ -41,7 +41,7 @@ start_client() {
     ssh node1 'rivven-node token create app --role client --out app.token'
     ssh node1 cat app.token >client/token
     ssh node1 cat /etc/rivven/ca/ca.pem >client/ca.pem
-    serve client env --chdir client python3 "$SOURCES/client.py" "https://$API"
+    serve client env --chdir client python3 "$SOURCES/lock_holder.py" "https://$API"
     retry grep '^holds' logs/client
     serving
 }

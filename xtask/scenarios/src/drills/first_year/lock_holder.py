@@ -1,6 +1,6 @@
 """Holds a lock over HTTPS, and writes keys and records under it.
 
-    python3 client.py URL
+    python3 lock_holder.py URL
 
 It reads the files `token` and `ca.pem` of its directory, and writes nothing while the file `quiet` exists there.
 Each request opens a connection, so OpenSSL verifies the name and the chain of every node again and again.
