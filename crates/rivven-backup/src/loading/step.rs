@@ -1,8 +1,8 @@
 //! [`Step`]: decides what a restored node does next with one topic. Pure.
 //!
 //! After a restore no partition has a leader, so no client can use a topic. The node closes the topic before it elects
-//! leaders, and opens it once all records are stored. So a topic that is open and has leaders needs nothing more, whoever
-//! has loaded or elected it. This makes each step safe to repeat after a crash.
+//! leaders, and opens it once all records are stored. So a topic that is open and has leaders needs nothing more.
+//! This makes each step safe to repeat after a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Who holds a lock or leads, who waits, and which locks and elections there are.
+//! Lists locks and elections, with their holders and waiters.
 
 use bytes::Bytes;
 use rivven_kv::{KeyRange, KvEntry, LeaseId, internal::HolderLimit};

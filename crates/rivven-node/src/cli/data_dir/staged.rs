@@ -1,7 +1,7 @@
 //! [`Staging`]: a restore into a data directory that is not empty, or that must appear together with further files.
 //!
-//! The command builds the node's files in `restore.partial`, and commits them by renaming that to `restored`. Whoever has the
-//! lock of the data directory then moves them up: the command itself, or a node that was waiting for a cluster there. Every
+//! The command builds the node's files in `restore.partial`, and commits them by renaming that to `restored`. The holder of
+//! the data directory's lock then moves them up: the command itself, or a node that was waiting for a cluster there. Every
 //! start of a node first finishes such a move, so a crash leaves either no restore or a whole one.
 
 use std::{

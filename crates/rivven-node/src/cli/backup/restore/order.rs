@@ -40,7 +40,7 @@ pub(super) struct Load {
     ca: Option<PathBuf>,
 }
 
-/// What the choice of records needs to know of the keys.
+/// Properties of the restored keys that decide which records are loaded.
 pub(super) struct Keys {
     topics: BTreeSet<String>,
     taken_s: u64,
