@@ -3,10 +3,13 @@
 //! postcard's own errors print only the name of their variant, such as `Pop`. Ours reach callers and operators.
 
 use alloc::vec::Vec;
-use core::fmt;
+use core::{convert::Infallible, fmt};
 
-use postcard::{DecodeError, DeserializerError, SerializerError};
+use postcard::{DecodeError, DeserializerError, SerializerError, ser_flavors::Flavor};
 use serde::{Deserialize, Serialize};
+
+/// Bytes that an output keeps free when it grows.
+const SPARE_BYTES: usize = 32;
 
 /// Reason why a value cannot be encoded or decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,12 +57,42 @@ impl<Push, Finalize> From<SerializerError<Push, Finalize>> for Error {
     }
 }
 
+/// Output with room for the small fields that follow a long one. A plain `Vec` is exactly full after a long field, so the
+/// next byte would move it to twice the memory.
+struct Output(Vec<u8>);
+
+impl Flavor for Output {
+    type Output = Vec<u8>;
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
+        if bytes.len() > self.0.spare_capacity_mut().len() {
+            self.0.reserve(bytes.len() + SPARE_BYTES);
+        }
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    #[inline]
+    fn finalize(self) -> Result<Vec<u8>, Infallible> {
+        Ok(self.0)
+    }
+}
+
 /// Encodes `value`.
 ///
 /// # Errors
 /// The type fails to serialize itself, or has a list or map of unknown length.
 pub fn to_vec<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
-    Ok(postcard::to_vec(value)?)
+    append(value, Vec::new())
 }
 
 /// Encodes `value` behind `prefix`.
@@ -67,7 +100,7 @@ pub fn to_vec<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
 /// # Errors
 /// As [`to_vec`].
 pub fn append<T: Serialize + ?Sized>(value: &T, prefix: Vec<u8>) -> Result<Vec<u8>, Error> {
-    Ok(postcard::serialize_with_flavor(value, prefix)?)
+    Ok(postcard::serialize_with_flavor(value, Output(prefix))?)
 }
 
 /// Decodes a value from the start of `bytes`, and ignores the rest.
@@ -107,6 +140,12 @@ mod tests {
         assert_eq!(cause::<String>(&[1, 0xff]), "a text is not UTF-8");
         assert!(cause::<Result<u8, u8>>(&[2, 0]).starts_with("a variant is unknown"));
         assert!(cause::<serde::de::IgnoredAny>(&[0]).contains("self-describing"));
+    }
+
+    #[test]
+    fn numbers_behind_a_long_field_do_not_double_its_memory() {
+        let encoded = to_vec(&("x".repeat(100_000), u64::MAX, true)).unwrap();
+        assert!(encoded.capacity() <= encoded.len() + SPARE_BYTES);
     }
 
     #[test]
