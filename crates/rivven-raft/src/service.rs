@@ -47,8 +47,9 @@ use crate::{
     state::sender_check::Exclusion,
     wire::{
         AppendEntries, DigestUpTo, Freshness, Heartbeat, LeaseHeartbeat, Ping, QuorumAge, RequestPreVote,
-        RequestVote, SupportedLevels, TransferLeader, TransferTo, WireAppend, WireAppendResponse,
-        WireTransfer, WireTransferResponse, WireTransferToResponse, WireVoteRequest, WireVoteResponse,
+        RequestVote, SupportedLevels, TransferLeader, TransferTo, WireAppend, WireAppendAnswer,
+        WireAppendResponse, WireTransfer, WireTransferResponse, WireTransferToResponse, WireVoteRequest,
+        WireVoteResponse,
         joiner::Joiner,
         membership::{AskMembership, RemovedNotice, WireAnswer, WireAsk},
     },
@@ -62,7 +63,7 @@ pub(crate) fn register(router: &Router, node: &Arc<Inner>) {
     route::<RequestPreVote, _, _>(router, node, |node, caller, request| {
         vote(node, caller, request, true)
     });
-    route::<AppendEntries, _, _>(router, node, append_entries);
+    route::<AppendEntries, _, _>(router, node, replicate);
     route::<Heartbeat, _, _>(router, node, append_entries);
     route::<LeaseHeartbeat, _, _>(router, node, lease_heartbeat);
     route::<TransferLeader, _, _>(router, node, transfer_leader);
@@ -230,6 +231,19 @@ async fn append_entries(
         node.unsynced_appends.synced(oldest).await;
     }
     Ok(response)
+}
+
+/// Stores entries, and tells the leader whether somebody here waits for their commit.
+async fn replicate(
+    node: Arc<Inner>,
+    caller: Caller,
+    request: WireAppend,
+) -> Result<WireAppendAnswer, Rejection> {
+    let response = append_entries(Arc::clone(&node), caller, request).await?;
+    Ok(WireAppendAnswer {
+        response,
+        awaits_commits: node.shared.readers.feed.demand.spend(),
+    })
 }
 
 /// Answers a heartbeat, and names the lease that this node grants with it.

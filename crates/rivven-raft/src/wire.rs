@@ -18,7 +18,7 @@ use openraft::{
 use rivven_raft_client::{Digest, command::LogCommand, wire::MAX_SMALL_BYTES};
 use rivven_transport_rpc::{Transfer, methods};
 use rivven_types::{InstanceId, NodeId, PeerAddr};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::types::{
     LogEntry, LogId, Member, Membership, SnapshotMeta, StoredMembership, TypeConfig, Vote, log_id, term_of,
@@ -41,7 +41,7 @@ methods! {
     /// Pre-vote (Raft dissertation, section 9.6).
     pub(crate) RequestPreVote = 0x0101, "raft.pre-vote", Control, MAX_SMALL_BYTES => MAX_SMALL_BYTES, WireVoteRequest => WireVoteResponse;
     /// AppendEntries (Raft, section 5.3).
-    pub(crate) AppendEntries = 0x0102, "raft.append", Raft, MAX_APPEND_BYTES => MAX_SMALL_BYTES, WireAppend => WireAppendResponse;
+    pub(crate) AppendEntries = 0x0102, "raft.append", Raft, MAX_APPEND_BYTES => MAX_SMALL_BYTES, WireAppend => WireAppendAnswer;
     /// AppendEntries without entries. Separate, so that heartbeats do not wait behind large requests.
     pub(crate) Heartbeat = 0x0103, "raft.heartbeat", Control, MAX_SMALL_BYTES => MAX_SMALL_BYTES, WireAppend => WireAppendResponse;
     /// [`Heartbeat`] of a leader with lease reads. The answer adds the lease that the follower grants with it, in
@@ -282,6 +282,20 @@ pub(crate) enum WireAppendResponse {
     Success,
     Conflict,
     HigherVote(WireVote),
+}
+
+/// Answer to [`AppendEntries`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct WireAppendAnswer {
+    pub(crate) response: WireAppendResponse,
+    /// Whether somebody on the follower waits for commits. Release 0.1.5 neither sends nor reads this field.
+    #[serde(deserialize_with = "false_if_missing")]
+    pub(crate) awaits_commits: bool,
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "serde requires a result")]
+fn false_if_missing<'de, D: Deserializer<'de>>(input: D) -> Result<bool, D::Error> {
+    Ok(bool::deserialize(input).unwrap_or(false))
 }
 
 impl From<AppendResult<TypeConfig>> for WireAppendResponse {

@@ -9,7 +9,10 @@ mod pipeline;
 use std::{
     future::Future,
     pin::pin,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{
+        Arc, Mutex, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -93,6 +96,8 @@ pub(crate) struct Peer {
     metrics: Arc<OnceLock<Metrics>>,
     /// Time of sending of the last heartbeat that was answered.
     answered: Mutex<Option<Instant>>,
+    /// Whether the latest answer to an append has asked for the commit notice.
+    awaits_commits: AtomicBool,
     vote_lease: Option<Arc<VoteLease>>,
     write_metrics: Arc<WriteMetrics>,
     to: NodeId,
@@ -122,6 +127,7 @@ impl PeerFactory {
             silence: Arc::clone(&self.silence),
             metrics: Arc::clone(&self.metrics),
             answered: Mutex::default(),
+            awaits_commits: AtomicBool::new(false),
             vote_lease: self.vote_lease.clone(),
             write_metrics: Arc::clone(&self.write_metrics),
             to,
@@ -234,7 +240,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             link: peer.link(),
             wait_for_disk: peer.write_metrics.wait_for_disk(),
         };
-        let results = pipeline::stream_append(requests, send, follower);
+        let results = pipeline::stream_append(requests, send, follower, &peer.awaits_commits);
         let for_core = move |results| append::with_conflict_hints(results, move || peer.log_end().boxed());
         results.map_ok(for_core).boxed()
     }
@@ -325,13 +331,15 @@ impl Peer {
             let sent = Instant::now();
             let entries = request.entries.len();
             // The pipeline drops a call that takes longer than its link explains.
-            let response = self
+            let answer = self
                 .call::<AppendEntries>(&request.into(), MAX_CALL_TIME, RPCTypes::AppendEntries)
                 .await?;
             if entries > 0 {
                 self.replicated.record(sent.elapsed());
             }
-            response
+            self.awaits_commits
+                .store(answer.awaits_commits, Ordering::Relaxed);
+            answer.response
         };
         match (response, prev) {
             (WireAppendResponse::Success, _) => Ok(Ok(last)),

@@ -72,7 +72,7 @@ pub(super) fn append(term: u64, prev: Option<u64>, entries: Vec<LogEntry>, commi
 
 async fn send(peer: &Transport, request: Append) {
     let answer = call::<AppendEntries>(peer, &request.into()).await;
-    assert_matches!(answer, Ok(WireAppendResponse::Success));
+    assert_matches!(answer.unwrap().response, WireAppendResponse::Success);
 }
 
 /// Snapshot of an empty state up to an entry of term 9.

@@ -104,6 +104,13 @@ impl<S: StateMachine> RaftNode<S> {
         stand(self.inner()).boxed()
     }
 
+    /// Asks the leader to tell this node of the next commits at once. Call it whenever a caller is about to wait for an
+    /// entry to be applied here.
+    #[doc(hidden)]
+    pub fn expect_commits(&self) {
+        self.inner().shared.readers.feed.demand.renew();
+    }
+
     /// Applies `edit` to the membership, and waits until the change is committed. This node must be the leader.
     #[doc(hidden)]
     pub fn edit_members(&self, edit: MemberEdit) -> BoxFuture<'_, Result<(), String>> {

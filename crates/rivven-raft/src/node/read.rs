@@ -86,6 +86,7 @@ impl Inner {
     /// Waits until this node has applied everything that was acknowledged before the call.
     fn await_fresh(&self, how: Freshness, within: Duration) -> BoxFuture<'_, Result<(), ReadError>> {
         async move {
+            self.shared.readers.feed.demand.renew();
             let request = self.reads.begin(self.source.term());
             let fresh = self.catch_up(how, within).await;
             request.end(if fresh.is_ok() {

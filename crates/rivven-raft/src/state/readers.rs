@@ -1,5 +1,6 @@
 //! Watches and listings of the key-value store in a node's state.
 
+mod demand;
 pub(crate) mod feed;
 pub(crate) mod kept_stores;
 mod range_index;

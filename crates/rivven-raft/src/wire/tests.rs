@@ -110,3 +110,15 @@ fn requests_come_back_as_they_were() {
     };
     assert!(AppendEntriesRequest::try_from(WireAppend::from(gap)).is_err());
 }
+
+#[test]
+fn the_answer_to_an_append_is_understood_with_and_without_its_last_field() {
+    let awaits_commits = |bytes: &[u8]| {
+        postcard::from_bytes::<WireAppendAnswer>(bytes)
+            .unwrap()
+            .awaits_commits
+    };
+    assert!(awaits_commits(&[0, 1]));
+    assert!(!awaits_commits(&[0, 0]));
+    assert!(!awaits_commits(&[0]));
+}

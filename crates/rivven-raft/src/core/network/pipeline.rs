@@ -5,7 +5,12 @@
 //! predecessor causes a conflict and is sent again. The size of a request follows the link. Only the oldest request has
 //! a deadline, which starts with the previous answer, so a pipeline that makes progress never times out.
 
-use std::{collections::VecDeque, pin::Pin, time::Duration};
+use std::{
+    collections::VecDeque,
+    pin::Pin,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 use futures_util::{
     FutureExt, Stream, StreamExt,
@@ -33,16 +38,17 @@ use crate::types::TypeConfig;
 const DEPTH: usize = 8;
 
 /// Time that a commit notice waits for entries to carry it. A notice costs as much as a request with entries, and
-/// under load entries follow at once. An idle follower applies this much later; a linearizable read transmits the
-/// commit index itself.
+/// under load entries follow at once. A follower on which somebody waits gets the notice as soon as it has answered all
+/// earlier requests, which the notice then cannot overtake.
 const COMMIT_HOLD: Duration = Duration::from_millis(2);
 
 /// Sends requests as they arrive and returns their results in the same order, up to the first failure. `follower`
-/// returns the present estimates of the follower's link and disk.
+/// returns the present estimates of the follower's link and disk. `awaits_commits` holds what its latest answer has said.
 pub(super) fn stream_append<'s, S, F>(
     mut requests: S,
     send: F,
     follower: impl Fn() -> Follower + Send + Sync + 's,
+    awaits_commits: &'s AtomicBool,
 ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<TypeConfig>>>
 where
     S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
@@ -64,7 +70,9 @@ where
                     drop(split(&mut first, append_bytes(follower().link)));
                 }
                 let requests = stream::iter([first]).chain(requests);
-                AppendPipeline::new(requests, send, follower).results().boxed()
+                AppendPipeline::new(requests, send, follower, awaits_commits)
+                    .results()
+                    .boxed()
             }
             Err(failed) => stream::iter([failed]).boxed(),
         })
@@ -90,6 +98,8 @@ struct AppendPipeline<'s, R, F, L> {
     requests: Fuse<R>,
     send: F,
     follower: L,
+    /// Whether somebody on the follower waits for commits.
+    awaits_commits: &'s AtomicBool,
     /// Requests to send as soon as the pipeline has capacity.
     ready: VecDeque<Append>,
     /// Commit notice, and the time until which it waits for entries.
@@ -113,11 +123,12 @@ where
     F: FnMut(Append) -> BoxFuture<'s, Appended>,
     L: Fn() -> Follower,
 {
-    fn new(requests: R, send: F, follower: L) -> Self {
+    fn new(requests: R, send: F, follower: L, awaits_commits: &'s AtomicBool) -> Self {
         Self {
             requests: requests.fuse(),
             send,
             follower,
+            awaits_commits,
             ready: VecDeque::new(),
             held: None,
             in_flight: FuturesOrdered::new(),
@@ -228,10 +239,11 @@ where
         self.begun = true;
     }
 
-    /// Sends the held commit notice if its time is up, or if no further requests can arrive.
+    /// Sends the held commit notice if the follower waits for it, if its time is up, or if no further requests can arrive.
     fn release_notice(&mut self) {
         let Some((_, until)) = &self.held else { return };
-        let due = Instant::now() >= *until || self.requests.is_done();
+        let is_wanted = self.in_flight.is_empty() && self.awaits_commits.load(Ordering::Relaxed);
+        let due = is_wanted || Instant::now() >= *until || self.requests.is_done();
         if due && let Some((notice, _)) = self.held.take() {
             self.ready.push_back(notice);
         }

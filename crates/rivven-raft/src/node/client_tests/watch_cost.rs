@@ -201,3 +201,25 @@ async fn many_clients_watch_on_all_members_that_they_reach() {
             .all(|node| node.inner().shared.readers.sessions.count() == 0)
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_learns_of_commits_at_once_only_while_its_watches_get_changes() {
+    let network = MemoryNetwork::new();
+    let nodes = group(&network).await;
+    let client = client(&network, Role::Client);
+    put(&client, "other", "v").await;
+    let leader = leader(&nodes);
+    let follower = nodes.iter().find(|node| node.status().node_id != leader).unwrap();
+    let mut watch = follower.watch_kv(KeyRange::key("k"), WatchFrom::Current);
+    watch.next().await.unwrap();
+    for _ in 0..100 {
+        put(&client, "k", "v").await;
+        let written = Instant::now();
+        assert_eq!(only_key(watch.next().await), "k");
+        assert_eq!(written.elapsed(), Duration::ZERO);
+    }
+    for _ in 0..100 {
+        put(&client, "other", "v").await;
+    }
+    assert!(!follower.inner().shared.readers.feed.demand.spend());
+}

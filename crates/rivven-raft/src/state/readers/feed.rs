@@ -16,7 +16,7 @@ use rivven_transport_rpc::admission::WatchMemory;
 use rivven_types::internal::lock;
 use tokio::sync::Notify;
 
-use super::{range_index::RangeIndex, size::event_bytes};
+use super::{demand::CommitDemand, range_index::RangeIndex, size::event_bytes};
 
 /// Size limit in bytes of the queue of one watch.
 const MAX_QUEUE_BYTES: usize = 256 << 10;
@@ -26,7 +26,11 @@ const MAX_QUEUED_BYTES: usize = 16 << 20;
 
 /// Watches of one store.
 #[derive(Debug, Default)]
-pub(crate) struct Feed(Mutex<Watches>);
+pub(crate) struct Feed {
+    watches: Mutex<Watches>,
+    /// Renewed when a watch begins, and when it gets a change.
+    pub(crate) demand: CommitDemand,
+}
 
 #[derive(Debug, Default)]
 struct Watches {
@@ -88,7 +92,7 @@ pub(crate) enum Taken {
 impl Feed {
     /// Counts the queues against `memory`.
     pub(super) fn charge_to(&self, memory: WatchMemory) {
-        lock(&self.0).memory = memory;
+        lock(&self.watches).memory = memory;
     }
 
     /// Adds a watch of `range` that raises `signal` with `tag`. Commands must not be applied to `store` meanwhile.
@@ -100,7 +104,8 @@ impl Feed {
         tag: u64,
     ) -> Subscription {
         self.observe(store);
-        let mut watches = lock(&self.0);
+        self.demand.renew();
+        let mut watches = lock(&self.watches);
         let id = watches.next_id;
         let since = watches.revision + 1;
         watches.next_id += 1;
@@ -120,13 +125,13 @@ impl Feed {
 
     /// Distributes the changes since the last call. Must be called after each command.
     pub(crate) fn observe(&self, store: &KvStore) {
-        let watches = &mut *lock(&self.0);
+        let watches = &mut *lock(&self.watches);
         let from = mem::replace(&mut watches.revision, store.revision()) + 1;
         if watches.queues.is_empty() || from > watches.revision {
             return;
         }
         let overflown: BTreeSet<u64> = match store.changes(&KeyRange::all(), from, usize::MAX) {
-            Ok(changes) => return watches.distribute_all(&changes.events),
+            Ok(changes) => return watches.distribute_all(&changes.events, &self.demand),
             Err(_) => match store.oversized_revision().filter(|_| from == watches.revision) {
                 Some(keys) => keys.flat_map(|key| watches.index.containing(key)).collect(),
                 // A snapshot has replaced the store.
@@ -143,10 +148,12 @@ impl Feed {
 }
 
 impl Watches {
-    fn distribute_all(&mut self, events: &[KvEvent]) {
+    fn distribute_all(&mut self, events: &[KvEvent], demand: &CommitDemand) {
         let room = self.memory.room().unwrap_or(usize::MAX).min(MAX_QUEUED_BYTES);
         for event in events {
-            self.distribute(event, room);
+            if self.distribute(event, room) {
+                demand.renew();
+            }
         }
         self.memory.set(self.queued_bytes);
     }
@@ -156,9 +163,11 @@ impl Watches {
         self.memory.set(self.queued_bytes);
     }
 
-    /// Queues `event` for the watches of its key, while all queues have at most `room` bytes.
-    fn distribute(&mut self, event: &KvEvent, room: usize) {
+    /// Queues `event` for the watches of its key, while all queues have at most `room` bytes. Returns whether any
+    /// watch has got it.
+    fn distribute(&mut self, event: &KvEvent, room: usize) -> bool {
         let bytes = event_bytes(event);
+        let before = self.queued_bytes;
         for id in self.index.containing(&event.key) {
             let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.overflow.is_none()) else {
                 continue;
@@ -174,6 +183,7 @@ impl Watches {
             queue.bytes += bytes;
             self.queued_bytes += bytes;
         }
+        self.queued_bytes > before
     }
 }
 
@@ -193,7 +203,7 @@ impl Subscription {
 
     /// Takes the changes from revision `from` on. The signal is raised by the first change after that.
     pub(crate) fn take(&self, from: u64) -> Taken {
-        let watches = &mut *lock(&self.feed.0);
+        let watches = &mut *lock(&self.feed.watches);
         let Some(queue) = watches
             .queues
             .get_mut(&self.id)
@@ -217,7 +227,7 @@ impl Subscription {
 
     /// First revision from `from` on in which the range may have changed.
     pub(crate) fn quiet_until(&self, from: u64) -> u64 {
-        let watches = lock(&self.feed.0);
+        let watches = lock(&self.feed.watches);
         let queue = watches.queues.get(&self.id).filter(|queue| queue.since <= from);
         let changed = |queue: &Queue| {
             queue
@@ -234,7 +244,7 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        let mut watches = lock(&self.feed.0);
+        let mut watches = lock(&self.feed.watches);
         watches.index.remove(&self.range, self.id);
         let bytes = watches.queues.remove(&self.id).map_or(0, |queue| queue.bytes);
         watches.release(bytes);

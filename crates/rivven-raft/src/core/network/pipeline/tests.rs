@@ -61,6 +61,10 @@ struct Trace {
 }
 
 async fn run(steps: Vec<Step>) -> Trace {
+    run_for(steps, &AtomicBool::new(false)).await
+}
+
+async fn run_for(steps: Vec<Step>, awaits_commits: &AtomicBool) -> Trace {
     let begin = Instant::now();
     let now = move || u64::try_from(begin.elapsed().as_millis()).unwrap();
     let commit = |request: &Append| request.leader_commit.map_or(0, |id| id.index);
@@ -105,7 +109,7 @@ async fn run(steps: Vec<Step>) -> Trace {
     // The stream stays open, like that of the core.
     let requests =
         requests.chain(stream::once(sleep(Duration::from_secs(1))).filter_map(|()| async { None }));
-    let results = AppendPipeline::new(Box::pin(requests), send, Follower::default)
+    let results = AppendPipeline::new(Box::pin(requests), send, Follower::default, awaits_commits)
         .results()
         .map(|result| (now(), kind(&result)))
         .collect();
@@ -139,6 +143,18 @@ async fn word_of_a_commit_waits_for_entries_but_not_for_long() {
     // The first notice is sent at once. Notice 2 is merged into the entries of 3. Notice 5 replaces 4 and is sent
     // when no entries follow, as is 6.
     assert_eq!(trace.sent, [(1, 0), (3, 6), (5, 10), (6, 21)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_waits_gets_the_notice_once_it_has_stored_the_entries() {
+    let steps = vec![
+        (0, request(1, 1, 1), At(1)),
+        (2, request(2, 0, 2), At(3)),
+        (10, request(2, 1, 3), At(12)),
+        (11, request(3, 0, 4), At(13)),
+    ];
+    let trace = run_for(steps, &AtomicBool::new(true)).await;
+    assert_eq!(trace.sent, [(1, 0), (2, 2), (3, 10), (4, 12)]);
 }
 
 #[tokio::test(start_paused = true)]
