@@ -61,6 +61,7 @@ const WITHOUT_ONE_GRANT: &[&str] = &[
     "raft.propose-many",
     "raft.relay-proposals",
     "raft.query",
+    "raft.query-many",
     "raft.relay-query",
     "raft.poll-watches",
     "admin.request",

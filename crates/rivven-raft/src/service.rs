@@ -3,6 +3,7 @@
 mod client;
 pub(crate) mod lost_entries;
 mod observer;
+mod query;
 mod reject;
 mod relay;
 mod snapshot;
@@ -27,7 +28,7 @@ use rivven_raft_client::{
     MemberError,
     system::membership::MemberRefusal,
     watch::wire::PollWatches,
-    wire::{CheckRelay, HeldReply, Members, ProposeMany, Query, RelayProposals, RelayQuery, Stay},
+    wire::{CheckRelay, HeldReply, Members, ProposeMany, Query, QueryMany, RelayProposals, RelayQuery, Stay},
 };
 use rivven_transport_rpc::{Caller, Method, Rejection, Router};
 use rivven_types::{NodeId, codes};
@@ -109,11 +110,12 @@ fn register_for_clients(router: &Router, node: &Arc<Inner>) {
     route::<RelayProposals, _, _>(router, node, |node, caller, proposals| {
         client::propose_many(node, caller, proposals, Via::Relay)
     });
-    route::<Query, _, _>(router, node, |node, caller, query| {
-        client::query(node, caller, query, Via::Leader)
+    route::<Query, _, _>(router, node, |node, caller, request| {
+        query::one(node, caller, request, Via::Leader)
     });
-    route::<RelayQuery, _, _>(router, node, |node, caller, query| {
-        client::query(node, caller, query, Via::Relay)
+    route::<QueryMany, _, _>(router, node, query::many);
+    route::<RelayQuery, _, _>(router, node, |node, caller, request| {
+        query::one(node, caller, request, Via::Relay)
     });
     route::<PollWatches, _, _>(router, node, watch::poll);
     route::<CheckRelay, _, _>(router, node, relay::check);

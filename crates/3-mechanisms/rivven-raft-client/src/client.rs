@@ -5,6 +5,7 @@ mod kv_watch;
 mod query;
 mod routes;
 mod search;
+mod shared_reads;
 mod spread;
 mod watches;
 
@@ -25,8 +26,10 @@ use rivven_types::{NodeId, PeerAddr, codes, explain};
 use tokio::time::Instant;
 
 use self::{
+    query::Sharing,
     routes::{LogTime, Need},
     search::{NoRoute, Search},
+    shared_reads::SharedReads,
     watches::Watches,
 };
 use crate::submit::{
@@ -51,7 +54,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// External client of a group: submits proposals and reads the state.
 ///
 /// Requires its own transport, with a certificate of role `client` or `operator`. The client finds the leader,
-/// follows changes of it, and batches concurrent proposals. Outcomes are those of
+/// follows changes of it, and batches concurrent proposals and reads of keys. Outcomes are those of
 /// `RaftNode::propose`. A [session](Self::open_session) can repeat a proposal with an
 /// unknown outcome without applying it twice.
 ///
@@ -88,6 +91,7 @@ pub(crate) struct Inner {
     forwarder: Arc<BatchForwarder>,
     /// Forwarder of proposals to a follower.
     relay: Arc<BatchForwarder>,
+    reads: Arc<SharedReads>,
     search: Arc<Search>,
     watches: Arc<Watches>,
     proposal_limits: ProposalLimits,
@@ -240,7 +244,7 @@ impl<S: StateMachine> Client<S> {
             wait: None,
             body: query.into(),
         };
-        self.inner.query(query, within).await
+        self.inner.query(query, Sharing::OwnCall, within).await
     }
 
     /// Sends `query` to a node, which answers once it has applied more than `beyond`, or after `wait`.
@@ -256,7 +260,7 @@ impl<S: StateMachine> Client<S> {
             wait: Some(WireWait { beyond, at_most_ms }),
             body: query.into(),
         };
-        self.inner.query(query, self.timeout).await
+        self.inner.query(query, Sharing::OwnCall, self.timeout).await
     }
 
     /// Calls method `M` of any member that can be reached, preferably the leader.
@@ -397,6 +401,7 @@ impl Inner {
         Self {
             forwarder: Arc::new(forwarder()),
             relay: Arc::new(forwarder().through_followers()),
+            reads: Arc::new(SharedReads::new(transport.clone(), group.clone())),
             search,
             watches,
             proposal_limits: ProposalLimits::default(),

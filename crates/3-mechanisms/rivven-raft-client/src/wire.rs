@@ -20,6 +20,9 @@ const MAX_RESPONSES_BYTES: usize = ProposeMany::MAX_REPLY_BYTES + MAX_COMMAND_ME
 /// Size limit in bytes of a query, and of its answer.
 const MAX_QUERY_BYTES: usize = MAX_COMMAND_MESSAGE_BYTES;
 
+/// Size limit in bytes of the responses to one message of queries.
+const MAX_ANSWERS_BYTES: usize = QueryMany::ENOUGH_ANSWER_BYTES + MAX_QUERY_BYTES + MAX_SMALL_BYTES;
+
 /// Roles that may call these methods: nodes, operators and clients.
 pub(crate) const USERS: Roles = Roles::of(&[Role::Node, Role::Operator, Role::Client]);
 
@@ -43,6 +46,12 @@ methods! {
             let wait = Some(WireWait { at_most_ms: 0, ..query.wait? });
             Some(WireQuery { wait, ..query.clone() })
         }
+    };
+    /// Several queries of one consistency that do not wait. Returns the responses to the first ones, which may be none.
+    /// The caller sends each of the others as a [`Query`].
+    pub QueryMany = 0x011f, "raft.query-many", Client, MAX_SMALL_BYTES => MAX_ANSWERS_BYTES, WireQueries => Vec<WireQueryResponse>, USERS, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::checks_each_item(Cost::CORE_READ);
+        const IS_IDEMPOTENT: bool = true;
     };
     /// Members and leader of the group.
     pub Members = 0x0118, "raft.members", Client, 64 => MAX_SMALL_BYTES, () => WireMembers, USERS, {
@@ -76,6 +85,29 @@ impl ProposeMany {
     /// Size limit in bytes of replies in one response; further replies are cached for their proposers to fetch. Even
     /// with one more reply of any size the response fits into a frame of its class.
     pub const MAX_REPLY_BYTES: usize = (4 << 20) - (128 << 10);
+}
+
+impl QueryMany {
+    /// Maximum number of queries in one message.
+    pub const MAX_QUERIES: usize = 128;
+
+    /// Size in bytes of the longest query that a client puts into a message.
+    pub const MAX_QUERY_BYTES: usize = 500;
+
+    /// Size in bytes of the answers at which a node answers no further query of a message.
+    pub const ENOUGH_ANSWER_BYTES: usize = 256 << 10;
+}
+
+// A full message fits, with the length of each query.
+const _: () = assert!(QueryMany::MAX_QUERIES * (QueryMany::MAX_QUERY_BYTES + 4) <= MAX_SMALL_BYTES);
+
+/// Queries of a client that share a message.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct WireQueries {
+    /// How recent the answers must be.
+    pub consistency: Consistency,
+    /// Encoded queries.
+    pub bodies: Vec<Bytes>,
 }
 
 /// Query of a client to the state machine.
@@ -217,6 +249,16 @@ impl From<Down> for ProposeResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The bytes are part of the wire format, see `docs/formats/raft.md`.
+    #[test]
+    fn queries_follow_their_consistency_and_their_number() {
+        let queries = WireQueries {
+            consistency: Consistency::Stale,
+            bodies: vec!["a".into(), "bc".into()],
+        };
+        assert_eq!(postcard::to_vec(&queries).unwrap(), b"\x02\x02\x01a\x02bc");
+    }
 
     /// The bytes are part of the wire format, see `docs/formats/raft.md`.
     #[test]

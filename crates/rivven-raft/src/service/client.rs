@@ -1,42 +1,31 @@
-//! Handlers for clients: proposals, which followers forward too, reads, and the search for the leader.
+//! Handlers for clients: proposals, which followers forward too, and the search for the leader.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use rivven_kv::{Refusal, internal::RestrictedReader};
+use rivven_kv::Refusal;
 use rivven_raft_client::submit::Proposal;
 use rivven_raft_client::{
-    Consistency, ReadError,
     command::{ClientCommand, Namespace},
     limits::ProposalLimits,
-    machine::not_allowed,
     system::{Needs, SessionTag, SystemCommand},
-    wire::{
-        ProposeMany, ProposeResponse, WireHistory, WireMembers, WireProposal, WireQuery, WireQueryResponse,
-        WireWait,
-    },
+    wire::{ProposeMany, ProposeResponse, WireHistory, WireMembers, WireProposal},
 };
 use rivven_transport_rpc::{
     Caller, Rejection,
     identity::{Rights, Role},
 };
 use rivven_types::codes;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::observer::Observer;
 use crate::{
     node::{Inner, clients::departure::SHUTTING_DOWN, cut_off::without_leader},
     runtime::scope::entropy,
-    service::{
-        reject::{malformed, stopped},
-        relay,
-    },
+    service::{reject::malformed, relay},
     state::erased::MachineType,
 };
-
-/// Longest delay of an answer.
-const MAX_QUERY_WAIT_MS: u32 = 30_000;
 
 /// Part that the caller expects of this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -246,119 +235,6 @@ fn check(
         }
     };
     (machine_type.check)(role, rights.keys(), &body)
-}
-
-/// Answers a read of an external client. Only the leader or a relay answers reads that must not be stale.
-pub(super) async fn query(
-    node: Arc<Inner>,
-    caller: Caller,
-    query: WireQuery,
-    via: Via,
-) -> Result<WireQueryResponse, Rejection> {
-    let Some(role) = caller.role else {
-        return Ok(WireQueryResponse::Refused(not_allowed(None)));
-    };
-    let sender = caller.rights.sender();
-    let keys = caller.rights.keys();
-    let observer = Observer::of(node.driver.observer.get(), &caller);
-    if let Some(elsewhere) = send_elsewhere(&node, &query, via) {
-        return Ok(elsewhere);
-    }
-    let limits = node.shared.numbers().client_limits;
-    let loads = Arc::clone(&node.client_loads);
-    let admitted = match sender {
-        Some(client) => {
-            let waits = query.wait.is_some();
-            loads.read(&client.name, waits, &limits, caller.deadline).await
-        }
-        None => Ok(None),
-    };
-    let _watch = match admitted {
-        Ok(watch) => watch,
-        Err(refusal) => return Ok(WireQueryResponse::Refused(refusal)),
-    };
-    let node = applied_beyond(node, query.wait).await;
-    let node = node.ok_or_else(|| stopped("it has been dropped"))?;
-    let left = caller.deadline.saturating_duration_since(Instant::now());
-    let within = if via == Via::Relay {
-        left.min(relay::READ_TIMEOUT)
-    } else {
-        left
-    };
-    let restricted = sender.zip(keys).map(|(client, keys)| RestrictedReader {
-        name: &client.name,
-        prefixes: keys.list().iter().map(|grant| &*grant.prefix).collect(),
-    });
-    let read = node
-        .read_erased(query.consistency, within, |machine| {
-            let answer = machine.query(role, keys, &query.body)?;
-            if let Some((reader, store)) = restricted.as_ref().zip(machine.queried_store())
-                && let Some(answer) = store.answer_restricted(reader, &query.body)?
-            {
-                return Ok(answer);
-            }
-            let kept = node.shared.readers.kept_store(machine, &query.body);
-            kept.map_or(Ok(answer), |kept| kept.answer(&query.body))
-        })
-        .await;
-    Ok(match read {
-        Ok(read) => match read.value {
-            Ok(body) => {
-                if let Some(client) = sender {
-                    node.charge_answer(&client.name, body.len());
-                }
-                WireQueryResponse::Answer {
-                    applied_index: read.applied_index,
-                    body: body.into(),
-                }
-            }
-            Err(refusal) => {
-                if let Some(observer) = observer {
-                    observer.refused_query(&query.body, &refusal);
-                }
-                WireQueryResponse::Refused(refusal)
-            }
-        },
-        Err(ReadError::Refused(refusal)) => WireQueryResponse::Refused(refusal),
-        Err(error) => WireQueryResponse::Failed {
-            cause: error.to_string(),
-        },
-    })
-}
-
-/// Response that makes the client ask another node, if this one must not answer `query`.
-fn send_elsewhere(node: &Inner, query: &WireQuery, via: Via) -> Option<WireQueryResponse> {
-    let is_stale = query.consistency == Consistency::Stale;
-    let abandoned = node.abandoned.message();
-    if let Some(cause) = abandoned.filter(|_| !is_stale || query.wait.is_some()) {
-        return Some(WireQueryResponse::Failed { cause });
-    }
-    let leader = node.leader().ok().flatten();
-    let needs_leader = via == Via::Leader && !is_stale;
-    // A node with an empty disk would answer that nothing exists.
-    let is_empty = leader.is_none() && node.source.addresses().is_empty();
-    (is_empty || (needs_leader && leader != Some(node.node_id)))
-        .then_some(WireQueryResponse::NotLeader { leader })
-}
-
-/// Waits until `node` has applied more entries or stops, or until the time is over. Holds the node only weakly
-/// meanwhile.
-async fn applied_beyond(node: Arc<Inner>, wait: Option<WireWait>) -> Option<Arc<Inner>> {
-    let Some(wait) = wait else { return Some(node) };
-    let at_most = Duration::from_millis(wait.at_most_ms.min(MAX_QUERY_WAIT_MS).into());
-    let mut applied = node.shared.watch_applied();
-    let source = Arc::clone(&node.source);
-    let waiting = Arc::downgrade(&node);
-    drop(node);
-    let moved = async {
-        tokio::select! {
-            _ = applied.wait_for(|applied| *applied > wait.beyond) => {}
-            () = source.until_stopped() => {}
-        }
-    };
-    // On a timeout the query is answered from the unchanged state.
-    let _ = timeout(at_most, moved).await;
-    waiting.upgrade()
 }
 
 /// Returns the members and the leader that this node knows.

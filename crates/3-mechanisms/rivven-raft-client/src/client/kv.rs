@@ -1,18 +1,18 @@
 //! Reads of a [`KvStore`] by a client.
 
-use crate::{Consistency, Read, ReadError, StateMachine};
+use crate::{Consistency, Read, ReadError, StateMachine, wire::WireQuery};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use rivven_kv::{KeyRange, KvAnswer, KvEntry, KvLease, KvPage, KvQuery, KvStore, LeaseId, Refusal};
 use rivven_types::{codes, internal::encoding};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::Client;
+use super::{Client, query::Sharing};
 
 /// Reads of the keys of a [`KvStore`], or of one inside a larger state machine whose [`StateMachine::query`]
 /// forwards queries to it.
 impl<S: StateMachine + AsRef<KvStore>> Client<S> {
-    /// Value of `key`.
+    /// Value of `key`. Reads that begin together share a request.
     ///
     /// A client that makes 40 stale reads a second or more sends them to a member of its own, if that is about as near
     /// as the leader. They then see what the leader had 100 ms earlier, and all that this client has written or got
@@ -25,14 +25,21 @@ impl<S: StateMachine + AsRef<KvStore>> Client<S> {
             key: key.to_owned(),
             revision: None,
         };
-        let query = Bytes::from(encode(&query)?);
+        let body = Bytes::from(encode(&query)?);
         let spread = match consistency {
-            Consistency::Stale => self.inner.query_follower(&query, self.timeout).boxed().await,
+            Consistency::Stale => self.inner.query_follower(&body, self.timeout).boxed().await,
             Consistency::Linearizable | Consistency::Lease => None,
         };
         let read = match spread {
             Some(read) => read,
-            None => self.query(consistency, query, self.timeout).await?,
+            None => {
+                let query = WireQuery {
+                    consistency,
+                    wait: None,
+                    body,
+                };
+                self.inner.query(query, Sharing::Shared, self.timeout).await?
+            }
         };
         match decode(&read.value)? {
             KvAnswer::Value { entry, .. } => Ok(Read::new(entry, read.applied_index)),

@@ -30,6 +30,13 @@ const CATCH_UP_MS: u32 = 50;
 // Otherwise the client would give up on a follower that is still allowed to wait.
 const _: () = assert!((CATCH_UP_MS as u128) < FOLLOWER_TIMEOUT.as_millis());
 
+/// Whether a query may share a call with others. One that may take long must not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sharing {
+    Shared,
+    OwnCall,
+}
+
 impl Inner {
     /// Sends a stale query to the follower that this client uses for stale reads. Returns `None` if the caller should
     /// send the query to the leader instead.
@@ -37,7 +44,7 @@ impl Inner {
         let now = Instant::now();
         let (leader, floor) = self.search.spread().plan(now)?;
         let node = self.search.follower_of(leader, now)?;
-        let ctx = CallCtx::until(now + FOLLOWER_TIMEOUT.min(within / 2));
+        let deadline = now + FOLLOWER_TIMEOUT.min(within / 2);
         let catch_up = WireWait {
             beyond: floor.checked_sub(1),
             at_most_ms: CATCH_UP_MS,
@@ -50,7 +57,7 @@ impl Inner {
                 wait,
                 body: body.clone(),
             };
-            match self.transport.call::<Query>(node, &query, ctx).await {
+            match self.reads.call(node, &query, deadline).await {
                 Ok(WireQueryResponse::Answer {
                     applied_index: Some(index),
                     body,
@@ -73,6 +80,7 @@ impl Inner {
     pub(super) fn query(
         &self,
         query: WireQuery,
+        sharing: Sharing,
         within: Duration,
     ) -> BoxFuture<'_, Result<Read<Bytes>, ReadError>> {
         async move {
@@ -82,8 +90,8 @@ impl Inner {
                 (Consistency::Stale, None) => Need::Member,
             };
             let delay = Duration::from_millis(query.wait.map_or(0, |wait| wait.at_most_ms.into()));
-            let latest = Instant::now() + within + delay;
             let mut deadline = Instant::now() + within;
+            let latest = deadline + delay;
             let cause = loop {
                 let route = match self.search.find(need, deadline).await {
                     Ok(route) => route,
@@ -91,7 +99,10 @@ impl Inner {
                     Err(revoked) => return Err(refused(&revoked.into())),
                 };
                 let sent = Instant::now();
-                let cause = match self.query_at(route, &query, deadline + delay).await {
+                let cause = match self
+                    .query_at(route, &query, sharing, sent, deadline + delay)
+                    .await
+                {
                     Attempt::Ended(read) => return read,
                     Attempt::Retry(cause) => cause,
                 };
@@ -115,22 +126,26 @@ impl Inner {
         &self,
         route: Route,
         query: &WireQuery,
+        sharing: Sharing,
+        sent: Instant,
         deadline: Instant,
     ) -> Attempt<Result<Read<Bytes>, ReadError>> {
         let node = route.node;
         let ctx = CallCtx::until(deadline);
-        let sent = Instant::now();
         let began = self.search.spread().begin(sent);
+        // The rarer futures are boxed, so that the future of a read of a key is small.
         let call = async {
-            if route.is_relayed() {
-                self.transport.call::<RelayQuery>(node, query, ctx).await
-            } else {
-                self.transport.call::<Query>(node, query, ctx).await
+            match sharing {
+                _ if route.is_relayed() => {
+                    Box::pin(self.transport.call::<RelayQuery>(node, query, ctx)).await
+                }
+                Sharing::OwnCall => Box::pin(self.transport.call::<Query>(node, query, ctx)).await,
+                Sharing::Shared => self.reads.call(node, query, deadline).await,
             }
         };
         let abandoned = async {
             if query.wait.is_some() {
-                return self.search.lost(node).await;
+                return Box::pin(self.search.lost(node)).await;
             }
             self.search.replaced(route).await;
             leader_replaced(node)
