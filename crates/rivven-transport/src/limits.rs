@@ -96,10 +96,6 @@ pub(crate) const MAX_REFUSAL_KEYS: usize = 256;
 /// Time for close frames to be sent after a shutdown.
 pub(crate) const CLOSE_TIME: Duration = Duration::from_millis(300);
 
-/// [`CLOSE_TIME`] of a client, which nobody calls: long enough for the packets to leave, and too short to be noticed at
-/// the end of a command.
-pub(crate) const CLIENT_CLOSE_TIME: Duration = Duration::from_millis(20);
-
 /// Shortest upper bound of the random pause between attempts; it doubles with each failure.
 pub(crate) const MIN_BACKOFF: Duration = Duration::from_millis(50);
 

@@ -14,7 +14,7 @@
 //! | `frame`, `call_stream`, `pending`, `write` | send calls and receive answers |
 //! | `inbound`, `serve`, `handlers`, `served_limits`, `read` | receive calls and send answers |
 //! | `transfer`, `control`, `ping_check` | transfers; pings and requests to leave a connection |
-//! | `carrier`, `dial::over_tcp`, `accept::over_tcp` | use the streams of [`crate::tcp`] in place of QUIC, for clients |
+//! | `carrier`, `dial::carriers`, `dial::over_tcp`, `accept::over_tcp` | use the streams of [`crate::tcp`] in place of QUIC, for clients |
 //! | `accept::for_http` | authenticates the connections of the HTTP API |
 //! | `join_client`, `join_server`, `join_attempts` | the single call of a node without a certificate |
 //! | `callers_runtime`, `driver`, `standby`, `socket`, `runtime` | threads that run the tasks of quinn |
@@ -85,11 +85,11 @@ use std::{
     collections::BTreeMap,
     io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::AtomicBool},
     time::Duration,
 };
 
-use quinn::Endpoint;
+use quinn::{Endpoint, EndpointConfig};
 use rivven_crypto::{EntropyError, Provider};
 use rivven_transport_pki::internal::spawn_upkeep;
 use rivven_transport_rpc::{
@@ -317,6 +317,8 @@ impl QuicTransportBuilder {
     }
 
     /// Sets the carrier of a client or operator. Default: QUIC. With TCP, the transport opens no port and starts no thread.
+    /// With [`Carrier::Auto`] it starts no thread either, and opens a UDP port only once it needs one. A member, and a
+    /// transport that [listens](Self::bind), take `Auto` for QUIC.
     #[must_use]
     pub const fn carrier(mut self, carrier: Carrier) -> Self {
         self.carrier = carrier;
@@ -389,22 +391,23 @@ impl QuicTransportBuilder {
             trust,
         } = configs.map_err(|cause| BindError::Tls { cause })?;
         let addr = self.bind.unwrap_or_else(|| default_bind(is_member));
-        let tcp_client = (self.carrier == Carrier::Tcp)
-            .then(|| tcp_client(&trust))
-            .transpose()?;
+        // An operator or client accepts connections only if it was given an address.
+        let accepts = is_member || self.bind.is_some();
+        let tcp_client = match self.carrier {
+            Carrier::Tcp => Some(tcp_client(&trust, None)?),
+            Carrier::Auto if !accepts => Some(tcp_client(&trust, Some(endpoint.clone()))?),
+            Carrier::Auto | Carrier::Quic => None,
+        };
         let given = self
             .runtime
             .or_else(|| tcp_client.is_some().then(|| callers.clone()));
-        // An operator or client accepts connections only if it was given an address.
-        let accepts = is_member || self.bind.is_some();
         let runtime = match given {
             Some(handle) => IoRuntime::borrowed(handle),
             None if accepts => IoRuntime::start().map_err(BindError::Threads)?,
             None => IoRuntime::of_clients().map_err(BindError::Threads)?,
         };
         let node = self.router.lifecycle();
-        let drivers = runtime.drivers(&callers, &node, ticks, pace.standby);
-        let standby = drivers.standby();
+        let drivers = Arc::new(runtime.drivers(&callers, &node, ticks, pace.standby));
         let crowded = config::crowded_server(&server);
         let server = accepts.then_some(server);
         let sockets = match tcp_client {
@@ -417,7 +420,7 @@ impl QuicTransportBuilder {
             .flatten()
             .map(|socket| tcp_server(&trust).map(|tls| (socket, tls)))
             .transpose()?;
-        let endpoint = udp.map(|socket| Endpoint::new(endpoint, server, socket, Arc::new(drivers)));
+        let endpoint = udp.map(|socket| Endpoint::new(endpoint, server, socket, drivers.clone()));
         let endpoint = endpoint
             .transpose()
             .map_err(|source| BindError::Socket { addr, source })?;
@@ -445,10 +448,11 @@ impl QuicTransportBuilder {
             inbound: TaskTracker::new(),
             crowd: crowd::Crowd::default(),
             version_probes: Semaphore::new(limits::MAX_VERSION_PROBES),
-            silence: silence_limit(self.carrier, self.silence),
+            silence: self.silence,
             pace,
             ticks,
-            standby,
+            standby: drivers.standby(),
+            drivers,
             versions: self.versions,
             refusals: Mutex::default(),
             peers: Mutex::new(BTreeMap::new()),
@@ -467,14 +471,6 @@ impl QuicTransportBuilder {
             spawn_listener(&shared, "tcp-listener", listening);
         }
         Ok(QuicNetwork { shared, runtime })
-    }
-}
-
-/// Time of silence after which a connection of `carrier` counts as lost.
-fn silence_limit(carrier: Carrier, configured: Duration) -> Duration {
-    match carrier {
-        Carrier::Quic => configured,
-        Carrier::Tcp => configured.max(limits::TCP_SILENCE),
     }
 }
 
@@ -506,7 +502,7 @@ impl Sockets {
     }
 }
 
-fn tcp_client(trust: &Arc<trust::Trust>) -> Result<TcpClient, BindError> {
+fn tcp_client(trust: &Arc<trust::Trust>, fallback: Option<EndpointConfig>) -> Result<TcpClient, BindError> {
     let tls = config::client_tls(
         Arc::clone(trust) as _,
         Some(Arc::clone(trust) as _),
@@ -522,6 +518,8 @@ fn tcp_client(trust: &Arc<trust::Trust>) -> Result<TcpClient, BindError> {
         tls: Arc::new(tls).into(),
         entries: Mutex::default(),
         held: crate::tcp::hold::Held::default(),
+        fallback,
+        has_connected: AtomicBool::new(false),
     })
 }
 

@@ -8,13 +8,14 @@ use std::{
     future::poll_fn,
     io,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, Mutex, Weak},
     task::{Context, Poll, Waker},
     time::Instant,
 };
 
 use quinn::{AsyncTimer, AsyncUdpSocket, TokioRuntime};
-use tokio::runtime::Handle;
+use rivven_types::internal::lock;
+use tokio::{runtime::Handle, task::coop::unconstrained};
 
 use super::{
     driver::{Driver, Task},
@@ -26,17 +27,30 @@ use super::{
 pub(super) struct CallersRuntime {
     handle: Handle,
     standby: Option<Arc<Standby>>,
+    /// All drivers that run, and some that have ended.
+    drivers: Mutex<Vec<Weak<Driver>>>,
 }
 
 impl CallersRuntime {
     /// Standby of the endpoint; dangling if it has none.
-    pub(super) fn standby(&self) -> std::sync::Weak<Standby> {
+    pub(super) fn standby(&self) -> Weak<Standby> {
         self.standby.as_ref().map(Arc::downgrade).unwrap_or_default()
     }
 
     /// Uses the runtime of `handle`. `standby` replaces it while it is blocked, if the transport has its own thread.
     pub(super) const fn new(handle: Handle, standby: Option<Arc<Standby>>) -> Self {
-        Self { handle, standby }
+        Self {
+            handle,
+            standby,
+            drivers: Mutex::new(Vec::new()),
+        }
+    }
+
+    /// Sends the packets that the connections have ready, such as their close frames, from this thread.
+    pub(super) async fn flush(&self) {
+        let drivers: Vec<_> = lock(&self.drivers).iter().filter_map(Weak::upgrade).collect();
+        // Once the budget of this task is used up, a driver would not see its events.
+        unconstrained(async { drivers.iter().for_each(Driver::poll_now) }).await;
     }
 }
 
@@ -56,6 +70,12 @@ impl quinn::Runtime for CallersRuntime {
         if let Some(standby) = &self.standby {
             standby.register(&driver);
         }
+        let mut drivers = lock(&self.drivers);
+        if drivers.len() == drivers.capacity() {
+            drivers.retain(|driver| driver.strong_count() > 0);
+        }
+        drivers.push(Arc::downgrade(&driver));
+        drop(drivers);
         let waker = Waker::from(Arc::clone(&driver));
         let runner = Runner {
             driver,

@@ -26,14 +26,19 @@ use crate::tcp::connection::{TcpConnection, TcpRecv, TcpSend};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Carrier {
-    /// QUIC over UDP, which every node serves. The client must be able to reach every node directly.
-    #[default]
+    /// QUIC over UDP, which every node serves. The client must be able to reach every node directly. A thread of its own
+    /// keeps the connections alive while the program's runtime is blocked.
     Quic,
     /// TCP, which the nodes serve only if they are configured to.
     ///
     /// TCP needs less CPU time than QUIC, and no extra thread. The client needs only one address that leads to any
     /// node, such as the address of a load balancer or a tunnel.
     Tcp,
+    /// TCP to each node that takes the client over TCP, and QUIC to any other node. Needs no extra thread.
+    ///
+    /// Where a firewall drops TCP silently, each new connection takes 100 ms longer than with [`Self::Quic`].
+    #[default]
+    Auto,
 }
 
 impl fmt::Display for Carrier {
@@ -41,6 +46,7 @@ impl fmt::Display for Carrier {
         f.write_str(match self {
             Self::Quic => "quic",
             Self::Tcp => "tcp",
+            Self::Auto => "auto",
         })
     }
 }
@@ -49,13 +55,13 @@ impl FromStr for Carrier {
     type Err = io::Error;
 
     fn from_str(text: &str) -> io::Result<Self> {
-        let found = [Self::Quic, Self::Tcp]
+        let found = [Self::Auto, Self::Quic, Self::Tcp]
             .into_iter()
             .find(|carrier| text.eq_ignore_ascii_case(&carrier.to_string()));
         found.ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::InvalidInput,
-                format!("`{text}` is no carrier; write quic or tcp"),
+                format!("`{text}` is no carrier; write auto, quic or tcp"),
             )
         })
     }

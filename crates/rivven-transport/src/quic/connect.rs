@@ -77,7 +77,10 @@ pub(super) async fn first_of<W, T, F: Future<Output = Result<T, DialError>>>(
     let attempts = all.into_iter().zip(0_u32..).map(|(one, before)| {
         let attempt = attempt(one);
         async move {
-            sleep(pause * before).await;
+            // Even a sleep of zero lasts until the next millisecond.
+            if before > 0 {
+                sleep(pause * before).await;
+            }
             attempt.await
         }
     });
@@ -228,6 +231,20 @@ async fn probe(shared: &Shared, remote: SocketAddr, interval: Duration) -> Liste
     pending().await
 }
 
+/// Sends version probes to `addrs` for [`DIAL_TIMEOUT`], and returns since when a process listens at one of them.
+pub(super) async fn listens_at(shared: &Shared, addrs: Vec<PeerAddr>) -> Result<Listens, DialError> {
+    let until = Instant::now() + DIAL_TIMEOUT;
+    let at_remote = |remote: SocketAddr| async move {
+        let probed = timeout_at(until, probe(shared, remote, PROBE_INTERVAL)).await;
+        probed.map_err(|_| unanswered(shared, remote))
+    };
+    let at_name = |addr: PeerAddr| async move {
+        let remotes = resolve(shared, &addr, until).await?;
+        first_of(remotes, until, at_remote).await
+    };
+    first_of(addrs, until, at_name).await
+}
+
 /// Resolves when a process starts to listen at an address of the last attempt.
 pub(super) async fn returns(shared: &Shared, tried: &Tried) {
     let remotes = lock(tried).clone();
@@ -284,7 +301,16 @@ pub(super) async fn resolve(
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
+
     use super::*;
+
+    #[tokio::test]
+    async fn the_first_address_is_tried_without_a_timer() {
+        let until = Instant::now() + DIAL_TIMEOUT;
+        let first = first_of(vec![1, 2], until, |addr| std::future::ready(Ok(addr)));
+        assert_eq!(first.now_or_never(), Some(Ok(1)));
+    }
 
     #[test]
     fn a_dead_node_gets_few_probes_in_a_cluster_of_any_size() {

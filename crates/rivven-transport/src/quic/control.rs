@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     identity::NodeIdentity,
-    limits::{DRAIN_TIME, MAX_ROUND_TRIP, PING_INTERVAL},
+    limits::{DRAIN_TIME, MAX_ROUND_TRIP, PING_INTERVAL, TCP_SILENCE},
 };
 
 /// Maximum number of unsent pongs; further pings are not answered.
@@ -103,6 +103,10 @@ async fn send_pings(
     send: &mut SendStream,
 ) -> Result<(), WriteError> {
     let connection = &outbound.connection;
+    let silence = match connection.as_quic() {
+        Some(_) => shared.silence,
+        None => shared.silence.max(TCP_SILENCE),
+    };
     let mut check = PingCheck::new(shared.pace, Instant::now());
     let mut number = 0;
     let mut done = false;
@@ -132,7 +136,7 @@ async fn send_pings(
             }
             () = tick => {}
         }
-        let tolerated = tolerated_pings(shared.silence, connection.rtt().min(MAX_ROUND_TRIP));
+        let tolerated = tolerated_pings(silence, connection.rtt().min(MAX_ROUND_TRIP));
         check.expect_queue(*lock(&route.queue));
         let counts = Counts {
             received: connection.arrivals(),

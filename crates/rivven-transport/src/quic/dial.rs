@@ -1,6 +1,7 @@
 //! Dialling: single attempts, and the task that keeps a connection to a peer while calls need one.
 
-pub(super) mod over_tcp;
+pub(super) mod carriers;
+mod over_tcp;
 
 use std::{mem, sync::Arc, time::Duration};
 
@@ -11,17 +12,18 @@ use rivven_types::NodeId;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{debug, info};
 
+use self::carriers::Callee;
 use super::{
     call_stream::{CallStream, CallStreams},
     carrier::Connection,
     class::{class_byte, classes, priority},
     config::bound_bulk,
-    connect::{Tried, reach_peer, returns},
+    connect::{Tried, returns},
     control::control_outbound,
     dial_limit::DialPermit,
     explain::explain,
     hello::Purpose,
-    hello_exchange::{Dialled, greet_until},
+    hello_exchange::Dialled,
     outbound::Outbound,
     peer::Peer,
     route::{DialError, Link},
@@ -29,10 +31,7 @@ use super::{
 };
 use crate::{
     identity::NodeIdentity,
-    limits::{
-        ANSWER_TIMEOUT, BUSY_HANDSHAKE_TIMEOUT, HELLO_TIMEOUT, MAX_BACKOFF, MIN_BACKOFF, STABLE_AFTER,
-        TCP_BACKOFF_STEPS,
-    },
+    limits::{HELLO_TIMEOUT, MAX_BACKOFF, MIN_BACKOFF, STABLE_AFTER, TCP_BACKOFF_STEPS},
 };
 
 /// Starts the task that dials `peer` for `purpose`, unless it runs already.
@@ -82,7 +81,7 @@ async fn supervise(shared: Arc<Shared>, peer: Arc<Peer>, purpose: Purpose) {
             failures = if failed { failures.saturating_add(1) } else { 0 };
             failed_at = Instant::now();
         }
-        if shared.tcp_client.is_some() {
+        if shared.uses_tcp() {
             failures = failures.min(TCP_BACKOFF_STEPS);
         }
         if failures > 0 {
@@ -136,21 +135,15 @@ async fn connect(
     shared: &Arc<Shared>,
     peer: &Arc<Peer>,
     purpose: Purpose,
-    (attempt, tried): (u32, &Tried),
+    (failures, tried): (u32, &Tried),
 ) -> Result<(), DialError> {
     let own = shared.trust.watch().current();
-    let connection = match &shared.tcp_client {
-        Some(client) => over_tcp::reach_peer(shared, client, peer, peer.route(purpose)).await?,
-        None => reach_peer(shared, peer, peer.route(purpose), (attempt, tried)).await?,
+    let callee = Callee::Peer {
+        peer,
+        failures,
+        tried,
     };
-    // The node has just answered. A client that gave up now would waste that handshake.
-    let time_limit = if shared.is_member() {
-        ANSWER_TIMEOUT
-    } else {
-        BUSY_HANDSHAKE_TIMEOUT
-    };
-    let until = Instant::now() + time_limit;
-    let dialled = greet_until(until, shared, &connection, purpose).await?;
+    let (connection, dialled) = carriers::connect(shared, callee, purpose).await?;
     adopt(shared, peer, purpose, (connection, dialled, own)).await
 }
 

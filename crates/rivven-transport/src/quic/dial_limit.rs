@@ -39,7 +39,7 @@ impl DialPermit {
     pub(super) async fn acquire(shared: &Shared, route: &Route) -> Self {
         // Only QUIC clients need a permit, and only after a node has announced a queueing delay because it has many
         // clients. TCP clients need none: their connections wait in the node's listen queue, at no cost to either side.
-        let is_limited = shared.tcp_client.is_none() && !shared.handshake_delay().is_zero();
+        let is_limited = !shared.uses_tcp() && !shared.handshake_delay().is_zero();
         let mut permit = is_limited.then(|| PERMITS.try_acquire().ok()).flatten();
         let has_waited = is_limited && permit.is_none();
         if has_waited {

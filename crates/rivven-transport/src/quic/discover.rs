@@ -9,16 +9,18 @@ use rivven_types::PeerAddr;
 use tokio::time::Instant;
 
 use super::{
-    connect::{first_of, reach_until, resolve},
-    dial::{adopt, over_tcp},
+    connect::{first_of, resolve},
+    dial::{
+        adopt,
+        carriers::{self, Callee},
+    },
     hello::Purpose,
-    hello_exchange::greet_until,
     peer::Peer,
     port_probe::is_port_closed,
     route::DialError,
     shared::Shared,
 };
-use crate::limits::{ANSWER_TIMEOUT, DIAL_TIMEOUT, OWN_NAME_TIMEOUT};
+use crate::limits::{DIAL_TIMEOUT, OWN_NAME_TIMEOUT};
 
 /// Returns the identity of the node at `addr`. If a host name has several addresses, the first node that
 /// answers wins.
@@ -74,13 +76,13 @@ async fn ask(
         return Ok(shared.local.as_peer());
     }
     let own = shared.trust.watch().current();
-    let connection = match &shared.tcp_client {
-        Some(client) => over_tcp::reach_any(shared, client, addr, remote).await?,
-        None => reach_until(until, shared, remote, None).await?,
+    let callee = Callee::Address {
+        addr,
+        remote,
+        until,
+        deadline,
     };
-    // The node has answered, so the hello has its own time: on a long path the handshake has taken most of `until`.
-    let until = deadline.min(Instant::now() + ANSWER_TIMEOUT);
-    let dialled = greet_until(until, shared, &connection, purpose).await?;
+    let (connection, dialled) = carriers::connect(shared, callee, purpose).await?;
     let identity = dialled.identity.clone();
     let is_needed = |peer: &Arc<Peer>| purpose == Purpose::Main && peer.route(purpose).current().is_none();
     match shared.peer(identity.node).filter(is_needed) {

@@ -101,6 +101,15 @@ impl Driver {
         }
     }
 
+    /// Polls the task on this thread, after any other thread that is polling it.
+    pub(super) fn poll_now(self: &Arc<Self>) {
+        let waker = Waker::from(Arc::clone(self));
+        let polled = self.poll(&mut lock(&self.task), &waker);
+        if polled.is_ready() {
+            waker.wake();
+        }
+    }
+
     fn poll(&self, task: &mut Option<Task>, waker: &Waker) -> Poll<()> {
         self.polls.fetch_add(1, Ordering::Relaxed);
         let polled = poll(task, waker);

@@ -34,7 +34,7 @@ use super::{
 };
 use crate::{
     identity::{PresentedCertificate, Revocations, Rights, Subject},
-    limits::{CLIENT_CLOSE_TIME, CLOSE_TIME},
+    limits::CLOSE_TIME,
 };
 
 /// Longest wait for peers to confirm the last answers.
@@ -162,7 +162,7 @@ impl QuicNetwork {
     }
 
     fn note_discovered(&self, node: NodeId, addr: PeerAddr) {
-        if let Some(client) = &self.shared.tcp_client {
+        if let Some(client) = self.shared.tcp_client.as_ref().filter(|_| self.shared.uses_tcp()) {
             lock(&client.entries).set(addr.clone());
         }
         self.set_address(node, addr);
@@ -381,7 +381,7 @@ impl Network for QuicNetwork {
                 return false;
             };
             // Uses the address of the last connection, because host names may have changed since.
-            let Some(remote) = peer.remote().filter(|_| self.shared.tcp_client.is_none()) else {
+            let Some(remote) = peer.remote().filter(|_| !self.shared.uses_tcp()) else {
                 return false;
             };
             let local = self.shared.local_addr;
@@ -405,12 +405,12 @@ impl Network for QuicNetwork {
             let _ = timeout_at(confirm_by, self.shared.inbound.wait()).await;
             if let Some(endpoint) = self.shared.close_connections() {
                 // A peer that misses the close frame detects the end by a timeout.
-                let time = if self.shared.is_member() {
-                    CLOSE_TIME
+                if self.shared.is_member() {
+                    let _ = timeout(CLOSE_TIME, endpoint.wait_idle()).await;
                 } else {
-                    CLIENT_CLOSE_TIME
-                };
-                let _ = timeout(time, endpoint.wait_idle()).await;
+                    // Nobody calls a client, so it need not stay to repeat its close frames.
+                    self.shared.drivers.flush().await;
+                }
             }
             self.shared.upkeep.abort();
             self.shared.tasks.abort();

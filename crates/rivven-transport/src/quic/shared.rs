@@ -4,11 +4,14 @@ use std::{
     cmp::Ordering,
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{self, AtomicBool},
+    },
     time::Duration,
 };
 
-use quinn::{Endpoint, VarInt};
+use quinn::{Endpoint, EndpointConfig, VarInt};
 use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
     LocalIdentity, Rejection, Router, TaskGroup, bind_udp,
@@ -26,6 +29,8 @@ use tracing::{debug, warn};
 
 use super::{
     addresses::Addresses,
+    buffers::enlarge_buffers,
+    callers_runtime::CallersRuntime,
     carrier::Connection,
     config::{crowded_client, jumbo_client},
     connection_limits::{ConnectionLimits, ConnectionPermit, IncomingLimits, Kind},
@@ -71,10 +76,12 @@ pub(super) struct Shared {
     /// Calls and handlers in flight. A shutdown waits for them.
     pub(super) in_flight: TaskTracker,
     pub(super) client: quinn::ClientConfig,
-    /// `None` after a shutdown, so that the socket is released.
+    /// `None` after a shutdown, so that the socket is released. A client that dials over TCP has none until it falls back.
     pub(super) endpoint: Mutex<Option<Endpoint>>,
+    /// Runs the tasks of the endpoint and its connections.
+    pub(super) drivers: Arc<CallersRuntime>,
     pub(super) tcp: TcpConnections,
-    /// `None` unless this endpoint dials over TCP. It then has no socket for QUIC.
+    /// `None` unless this endpoint dials over TCP.
     pub(super) tcp_client: Option<TcpClient>,
     /// Cancelled when this node shuts down.
     pub(super) closing: CancellationToken,
@@ -111,15 +118,32 @@ pub(super) struct TcpClient {
     /// Addresses at which a node was discovered, the latest first.
     pub(super) entries: Mutex<Addresses>,
     pub(super) held: crate::tcp::hold::Held,
+    /// Settings of the endpoint for QUIC, which is opened when TCP first fails. `None` if the client uses only TCP.
+    pub(super) fallback: Option<EndpointConfig>,
+    /// Whether a TLS handshake over TCP has ever succeeded.
+    pub(super) has_connected: AtomicBool,
 }
 
 impl Shared {
     /// Likely causes of a handshake without an answer, as the end of a message.
-    pub(super) const fn silence_hint(&self) -> &'static str {
-        match self.tcp_client {
-            Some(_) => " (over TCP)",
-            None => " (none runs there, or UDP is blocked)",
+    pub(super) fn silence_hint(&self) -> &'static str {
+        match self.has_only_tcp() {
+            true => " (over TCP)",
+            false => " (none runs there, or UDP is blocked)",
         }
+    }
+
+    /// Whether this is a client that never uses QUIC.
+    pub(super) fn has_only_tcp(&self) -> bool {
+        self.tcp_client
+            .as_ref()
+            .is_some_and(|client| client.fallback.is_none())
+    }
+
+    /// Whether this is a client whose next connection is likely to use TCP.
+    pub(super) fn uses_tcp(&self) -> bool {
+        let has_connected = |client: &TcpClient| client.has_connected.load(atomic::Ordering::Relaxed);
+        self.has_only_tcp() || self.tcp_client.as_ref().is_some_and(has_connected)
     }
 
     /// Closes all connections, and returns the endpoint that sends the last packets of QUIC.
@@ -157,11 +181,26 @@ impl Shared {
             None if queue.is_zero() => self.client.clone(),
             None => crowded_client(&self.client, queue),
         };
-        let endpoint = lock(&self.endpoint);
+        let mut endpoint = lock(&self.endpoint);
+        let fallback = self
+            .tcp_client
+            .as_ref()
+            .and_then(|client| client.fallback.as_ref());
+        // A shutdown cancels `closing` before it takes the endpoint.
+        if let Some(settings) = fallback.filter(|_| endpoint.is_none() && !self.is_closing()) {
+            let opened = self.open_endpoint(settings.clone());
+            *endpoint = Some(opened.map_err(|error| format!("cannot open a UDP socket: {error}"))?);
+        }
         let endpoint = endpoint.as_ref().ok_or("this node is shut down")?;
         endpoint
             .connect_with(config, remote, name)
             .map_err(|error| format!("cannot dial {remote}: {error}"))
+    }
+
+    fn open_endpoint(&self, settings: EndpointConfig) -> std::io::Result<Endpoint> {
+        let socket = bind_udp(self.local_addr)?;
+        enlarge_buffers(&socket);
+        Endpoint::new(settings, None, socket, Arc::clone(&self.drivers) as _)
     }
 
     pub(super) fn peer(&self, node: NodeId) -> Option<Arc<Peer>> {

@@ -48,7 +48,7 @@ use crate::{
 /// not finished the handshake.
 ///
 /// The node may just be busy with the handshakes of other clients. A second attempt would add to that load.
-const QUEUED_STAGGER: Duration = Duration::from_secs(2);
+pub(super) const QUEUED_STAGGER: Duration = Duration::from_secs(2);
 
 /// Replaces [`QUEUED_STAGGER`] while a client knows only one entry, which is then probably a load balancer.
 ///
@@ -83,11 +83,13 @@ impl<A: Clone> Repeats<A> {
     }
 }
 
-pub(in crate::quic) async fn reach_peer(
+/// Connects to `peer`. Sets `is_accepted` once one of its own addresses has accepted a TCP connection.
+pub(super) async fn reach_peer(
     shared: &Shared,
     client: &TcpClient,
     peer: &Peer,
     route: &Route,
+    is_accepted: &AtomicBool,
 ) -> Result<Connection, DialError> {
     let entries = lock(&client.entries).all().to_vec();
     let mut addrs = peer.addrs();
@@ -113,6 +115,7 @@ pub(in crate::quic) async fn reach_peer(
         })
         .await?;
         is_queued.store(true, Ordering::Relaxed);
+        is_accepted.fetch_or(peer.addrs().contains(&addr), Ordering::Relaxed);
         route.note_answer();
         let target = Target {
             addr: &addr,
@@ -137,16 +140,19 @@ pub(in crate::quic) async fn reach_peer(
     Ok(connection)
 }
 
-/// Connects to whichever node answers at `remote`, to which `addr` resolves.
-pub(in crate::quic) async fn reach_any(
+/// Connects to whichever node answers at `remote`, to which `addr` resolves. Sets `is_accepted` once a TCP connection is
+/// established.
+pub(super) async fn reach_any(
     shared: &Shared,
     client: &TcpClient,
     addr: &PeerAddr,
     remote: SocketAddr,
+    is_accepted: &AtomicBool,
 ) -> Result<Connection, DialError> {
     let hanging = &Hanging::default();
     let attempt = |remote, _| async move {
         let socket = connect(remote, Instant::now() + DIAL_TIMEOUT).await?;
+        is_accepted.store(true, Ordering::Relaxed);
         let target = Target {
             addr,
             remote,

@@ -353,3 +353,86 @@ async fn an_ingress_can_route_by_the_dialled_name_or_by_the_internal_one() {
     let error = call_through(false, |_, _| false).await.unwrap_err();
     assert!(error.to_string().contains("PROXY header"), "{error}");
 }
+
+/// Client that chooses its carrier, with its inner state.
+fn choosing(ca: &CertificateAuthority) -> (Transport, Arc<Shared>) {
+    let settings = quic(identity_of(ca, &client("app"))).carrier(Carrier::Auto);
+    let network = settings.start_network().unwrap();
+    let shared = Arc::clone(&network.shared);
+    (Transport::new(network), shared)
+}
+
+fn carrier_to(shared: &Shared, node: NodeId) -> Carrier {
+    let peer = shared.peer(node).unwrap();
+    peer.route(hello::Purpose::Main).current().unwrap().carrier()
+}
+
+#[tokio::test]
+async fn a_client_that_chooses_takes_tcp_and_reaches_a_node_without_it_over_quic() {
+    let ca = authority();
+    let [one, two] = [(1, true), (2, false)].map(|(id, has_tcp)| {
+        let settings = node(&ca, id).runtime(Handle::current());
+        settings.tcp_clients(has_tcp).start().unwrap()
+    });
+    for order in [[&one, &two], [&two, &one]] {
+        let (client, shared) = choosing(&ca);
+        for node in order {
+            let id = node.local().node;
+            client.set_address(id, node.local_addr().unwrap().into());
+            mirror(&client, id, 0, 10).await.unwrap();
+        }
+        assert_eq!(
+            [1, 2].map(|id| carrier_to(&shared, id)),
+            [Carrier::Tcp, Carrier::Quic]
+        );
+    }
+    let (client, _) = choosing(&ca);
+    let found = client.discover(two.local_addr().unwrap().into(), ctx(30_000));
+    assert_eq!(found.await.unwrap().node, 2);
+}
+
+#[tokio::test]
+async fn a_client_that_chooses_counts_a_stopped_node_as_down_and_begins_no_quic_handshake() {
+    let ca = authority();
+    let one = node(&ca, 1).start().unwrap();
+    let addr = one.local_addr().unwrap();
+    let (client, shared) = choosing(&ca);
+    client.set_address(1, addr.into());
+    mirror(&client, 1, 0, 10).await.unwrap();
+    one.shutdown(Duration::ZERO).await;
+    let peer = shared.peer(1).unwrap();
+    let route = peer.route(hello::Purpose::Main);
+    until("the connection ends", || !route.is_up() && !route.is_leaving()).await;
+
+    let begun = *lock(&shared.begun);
+    let restart = async {
+        until("the node counts as down", || client.status(1) == PeerStatus::Down).await;
+        assert_eq!(*lock(&shared.begun), begun);
+        node(&ca, 1).bind(addr).start().unwrap()
+    };
+    let (answered, _again) = tokio::join!(mirror(&client, 1, 0, 10), restart);
+    answered.unwrap();
+}
+
+#[tokio::test]
+async fn a_client_over_quic_has_sent_its_close_frame_when_its_shutdown_returns() {
+    let ca = authority();
+    let one = node(&ca, 1).start_network().unwrap();
+    let served = Arc::clone(&one.shared);
+    let settings = quic(identity_of(&ca, &client("app"))).runtime(Handle::current());
+    let network = settings.start_network().unwrap();
+    let shared = Arc::clone(&network.shared);
+    let client = Transport::new(network);
+    client.set_address(1, served.local_addr.into());
+    mirror(&client, 1, 0, 10).await.unwrap();
+    let peer = shared.peer(1).unwrap();
+    let connection = peer.route(hello::Purpose::Main).current().unwrap();
+    let sent = || connection.as_quic().unwrap().stats().udp_tx.datagrams;
+    let before = sent();
+
+    // No other task runs on this thread meanwhile, so the first poll of the shutdown has sent the frame itself.
+    let mut shutdown = std::pin::pin!(client.shutdown(Duration::ZERO));
+    let _ = futures_util::poll!(shutdown.as_mut());
+    assert!(sent() > before);
+    until("the node has no client", || served.inbound.is_empty()).await;
+}
