@@ -56,7 +56,7 @@ pub struct ClientConfig {
     pub tls_provider: String,
     /// Timeout for the first answer of a node. Default ten seconds.
     pub connect_timeout: Duration,
-    /// QUIC, the default, or TCP for nodes with `tcp_clients`. With TCP, `nodes` may be a load balancer or a tunnel.
+    /// Default: TCP to nodes with `tcp_clients`, and QUIC to others. Over TCP, `nodes` may be a load balancer or a tunnel.
     pub carrier: Carrier,
     /// Replaces the certificate in `tls_dir`.
     identity: Option<NodeIdentity>,
@@ -398,7 +398,7 @@ impl Client {
         Ok(self.call_any::<Members>(&(), ctx).await?.nodes)
     }
 
-    /// Protocol that carries the calls of this client.
+    /// [Carrier](ClientConfig::carrier) with which this client was configured.
     #[must_use]
     pub const fn carrier(&self) -> Carrier {
         self.carrier

@@ -61,7 +61,10 @@ async fn only_a_command_over_quic_is_advised_to_use_tcp() {
     shell.0.node_mut(1).unwrap().kill().unwrap();
     let get = || shell.client("app", "kv get greeting --timeout 1s", b"");
     let advises_tcp = |mut command| fails(&mut command, 1, "no-node-answered").contains("--carrier tcp");
-    assert!(advises_tcp(get()));
+    let mut over_quic = get();
+    over_quic.env("RIVVEN_CARRIER", "quic");
+    assert!(advises_tcp(over_quic));
+    assert!(!advises_tcp(get()));
     assert!(!advises_tcp(over_tcp(get())));
 }
 

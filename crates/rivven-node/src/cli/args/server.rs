@@ -34,7 +34,7 @@ const TLS_DIR_VARIABLE: &str = "RIVVEN_TLS_DIR";
 const CARRIER_VARIABLE: &str = "RIVVEN_CARRIER";
 const CONTEXT_VARIABLE: &str = "RIVVEN_CONTEXT";
 
-/// Cluster to ask over QUIC, from any machine, and the certificate to use.
+/// Cluster to ask over TCP or QUIC, from any machine, and the certificate to use.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ServerArgs {
     /// Addresses of nodes, separated by commas. The command asks the first node that is ready. [env: RIVVEN_SERVER]
@@ -46,7 +46,7 @@ pub(crate) struct ServerArgs {
     /// Saved cluster to use; see `rivven-node context`. Default: the current context, if any. [env: RIVVEN_CONTEXT]
     #[arg(long, help_heading = HEADING, value_name = "NAME")]
     pub(crate) context: Option<String>,
-    /// Protocol: quic (the default) or tcp. Use tcp through a load balancer or a tunnel. [env: RIVVEN_CARRIER]
+    /// Protocol: tcp, quic, or auto (the default), which tries tcp first and then quic. [env: RIVVEN_CARRIER]
     #[arg(long, help_heading = HEADING, value_name = "NAME")]
     pub(crate) carrier: Option<Carrier>,
     /// Template of the URI that identifies the holder in a certificate. Use the same one as for `cert init`.
