@@ -203,3 +203,6 @@ async fn applied_beyond(node: Arc<Inner>, wait: Option<WireWait>) -> Option<Arc<
     let _ = timeout(at_most, moved).await;
     waiting.upgrade()
 }
+
+#[cfg(test)]
+mod tests;
