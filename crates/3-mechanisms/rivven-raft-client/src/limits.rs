@@ -1,27 +1,38 @@
 //! [`ProposalLimits`]: limits of the proposals that wait for their outcome.
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// Permits that waiting proposals hold. The first counts against the limit on the number of proposals, and the second
 /// against the limit on their total size, unless they are renewals.
-type Permits<'a> = (SemaphorePermit<'a>, Option<SemaphorePermit<'a>>);
+type Permits<'a> = (Permit<'a>, Option<Permit<'a>>);
 
-/// Limits of the number and the bytes of waiting proposals.
-#[derive(Debug)]
+/// Limits of the number and the bytes of waiting proposals. Nobody waits for room, so counters suffice.
+#[derive(Debug, Default)]
 pub struct ProposalLimits {
-    proposals: Semaphore,
-    bytes: Semaphore,
+    proposals: AtomicUsize,
+    bytes: AtomicUsize,
     /// [Renewals](crate::StateMachine::is_renewal) are so small that only their number needs a limit.
-    renewals: Semaphore,
+    renewals: AtomicUsize,
 }
 
-impl Default for ProposalLimits {
-    fn default() -> Self {
-        Self {
-            proposals: Semaphore::new(Self::MAX_COUNT),
-            bytes: Semaphore::new(Self::MAX_BYTES),
-            renewals: Semaphore::new(Self::MAX_COUNT),
-        }
+/// Amount that counts against a limit until this is dropped.
+#[derive(Debug)]
+pub struct Permit<'a> {
+    used: &'a AtomicUsize,
+    amount: usize,
+}
+
+impl<'a> Permit<'a> {
+    fn take(used: &'a AtomicUsize, amount: usize, limit: usize) -> Option<Self> {
+        let add = |used: usize| used.checked_add(amount).filter(|sum| *sum <= limit);
+        used.try_update(Relaxed, Relaxed, add).ok()?;
+        Some(Self { used, amount })
+    }
+}
+
+impl Drop for Permit<'_> {
+    fn drop(&mut self) {
+        self.used.fetch_sub(self.amount, Relaxed);
     }
 }
 
@@ -37,16 +48,14 @@ impl ProposalLimits {
 
     /// Permits for `count` proposals of `bytes` in total; `None` if a limit is reached.
     pub fn admit(&self, count: usize, bytes: usize) -> Option<Permits<'_>> {
-        let count = u32::try_from(count).ok()?;
-        let bytes = u32::try_from(bytes.max(1)).ok()?;
-        let count_permits = self.proposals.try_acquire_many(count).ok()?;
-        Some((count_permits, Some(self.bytes.try_acquire_many(bytes).ok()?)))
+        let count = Permit::take(&self.proposals, count, Self::MAX_COUNT)?;
+        let bytes = Permit::take(&self.bytes, bytes.max(1), Self::MAX_BYTES)?;
+        Some((count, Some(bytes)))
     }
 
     /// Permits for `count` renewals; `None` if their limit is reached.
     pub(crate) fn admit_renewals(&self, count: usize) -> Option<Permits<'_>> {
-        let count = u32::try_from(count).ok()?;
-        Some((self.renewals.try_acquire_many(count).ok()?, None))
+        Some((Permit::take(&self.renewals, count, Self::MAX_COUNT)?, None))
     }
 }
 
