@@ -23,6 +23,10 @@ impl StateMachine for KvStore {
         command.check()
     }
 
+    fn always_decodes(_command: &KvCommand) -> bool {
+        true
+    }
+
     fn requires(command: &KvCommand) -> Option<(&'static str, u32)> {
         command
             .part_of_level_10()

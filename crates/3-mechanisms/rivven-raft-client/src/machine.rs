@@ -91,6 +91,13 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
         Ok(())
     }
 
+    /// Whether the encoding of `command` can certainly be decoded, so that its proposer need not try that. Only for types
+    /// that derive both directions without attributes, and do not contain themselves.
+    #[doc(hidden)]
+    fn always_decodes(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// Feature and level that must be finalised before `command` may be proposed, so that every member understands
     /// it. `None` if every release understands the command.
     ///

@@ -406,6 +406,11 @@ impl StateMachine for ClusterState {
         )
     }
 
+    fn always_decodes(command: &ClusterCommand) -> bool {
+        let decodes = |op: &Op| matches!(op, Op::Kv(command) if KvStore::always_decodes(command));
+        command.ops.iter().all(decodes)
+    }
+
     fn is_renewal(command: &ClusterCommand) -> bool {
         matches!(&command.ops[..], [Op::Kv(command)] if KvStore::is_renewal(command))
     }

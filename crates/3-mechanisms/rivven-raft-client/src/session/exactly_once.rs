@@ -120,7 +120,7 @@ impl OwnSession<'_> {
         let opened = open(self.client, self.ttl(Duration::ZERO), self.time_left()).await;
         self.session = opened.map_err(|error| self.with_whole_wait(error))?;
         let session = self.session;
-        let proposal = self.proposal.with_id(ProposalId { session, seq: 1 });
+        let proposal = self.proposal.clone().with_id(ProposalId { session, seq: 1 });
         let written = submit(self.client, proposal, self.time_left()).await;
         self.close().await;
         written

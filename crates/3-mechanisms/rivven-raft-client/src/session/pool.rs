@@ -123,9 +123,19 @@ impl SessionPool {
         for _ in 0..=MAX_POOLED_SESSIONS {
             let waiting = Proposal::admit(std::slice::from_ref(&proposal), proposer.limits());
             let waiting = waiting.ok_or(ProposeError::Overloaded)?;
-            let permit = timeout_at(deadline, self.in_flight.acquire()).await;
-            let _permit = permit.map_err(|_| no_session(within))?;
-            let ticket = self.ticket(proposer, deadline, within).await?;
+            // A free permit needs no timer. There is none while other proposals wait.
+            let _permit = match self.in_flight.try_acquire() {
+                Ok(permit) => Ok(permit),
+                Err(_) => {
+                    let permit = timeout_at(deadline, self.in_flight.acquire()).await;
+                    permit.map_err(|_| no_session(within))?
+                }
+            };
+            let needed_until = deadline.min(Instant::now() + LONGEST_PROPOSAL);
+            let ticket = match self.take(needed_until) {
+                Some(ticket) => ticket,
+                None => Box::pin(self.await_ticket(proposer, needed_until, deadline, within)).await?,
+            };
             drop(waiting);
 
             let id = ticket.id;
@@ -156,17 +166,14 @@ impl SessionPool {
         })
     }
 
-    /// Takes a number, in a new session if necessary. Nothing is done if this fails.
-    async fn ticket(
+    /// Waits for a number, in a new session if necessary. Nothing is done if this fails.
+    async fn await_ticket(
         &self,
         proposer: &dyn Proposer,
+        needed_until: Instant,
         deadline: Instant,
         within: Duration,
     ) -> Result<Ticket<'_>, ProposeError> {
-        let needed_until = deadline.min(Instant::now() + LONGEST_PROPOSAL);
-        if let Some(ticket) = self.take(needed_until) {
-            return Ok(ticket);
-        }
         let opening = timeout_at(deadline, self.opening.lock()).await;
         let _opening = opening.map_err(|_| no_session(within))?;
         loop {

@@ -97,16 +97,8 @@ impl Proposal {
             });
         }
         // A committed command that cannot be decoded would stop every node, and again at each start.
-        match decode::exact::<S::Command>(body.get(tag_len..).unwrap_or_default()) {
-            Ok(_) => {}
-            Err(error @ DecodeError::TooDeep) => {
-                let message = format!("the command is refused: {error}");
-                return Err(ProposeError::Refused(Refusal::new(
-                    codes::COMMAND_NOT_ENCODABLE,
-                    message,
-                )));
-            }
-            Err(error) => return Err(not_encodable(&error)),
+        if !S::always_decodes(command) {
+            check_decodable::<S::Command>(body.get(tag_len..).unwrap_or_default())?;
         }
         let is_small = body.len() - tag_len <= ProposalLimits::MAX_RENEWAL_BYTES;
         Ok(Self {
@@ -159,13 +151,15 @@ impl Proposal {
         }
     }
 
-    /// The same proposal of a session, with another id.
-    pub(crate) fn with_id(&self, ProposalId { session, seq }: ProposalId) -> Self {
-        let command = SessionTag::decode(&self.body).map(|(_, command)| command);
-        let tag = SessionTag { session, seq }.encode();
+    /// The same proposal of a session, with another id. Copies the command only if it has a clone.
+    pub(crate) fn with_id(self, ProposalId { session, seq }: ProposalId) -> Self {
+        let mut body = Vec::from(self.body);
+        if let Some(tag) = body.first_chunk_mut() {
+            *tag = SessionTag { session, seq }.encode();
+        }
         Self {
-            body: [&tag[..], &command.unwrap_or_default()].concat().into(),
-            ..self.clone()
+            body: body.into(),
+            ..self
         }
     }
 
@@ -184,6 +178,18 @@ impl Proposal {
     /// Whether the proposal finalises a feature level.
     pub const fn finalizes(&self) -> bool {
         matches!(self.needs, Needs::Supported(..))
+    }
+}
+
+fn check_decodable<C: DeserializeOwned>(command: &[u8]) -> Result<(), ProposeError> {
+    match decode::exact::<C>(command) {
+        Ok(_) => Ok(()),
+        Err(error @ DecodeError::TooDeep) => {
+            let message = format!("the command is refused: {error}");
+            let refusal = Refusal::new(codes::COMMAND_NOT_ENCODABLE, message);
+            Err(ProposeError::Refused(refusal))
+        }
+        Err(error) => Err(not_encodable(&error)),
     }
 }
 
@@ -231,5 +237,27 @@ pub(crate) fn system_response(reply: &Bytes) -> Result<SystemResponse, ProposeEr
         Err(error) => Err(ProposeError::Unknown {
             cause: format!("the command was applied, but its response cannot be decoded: {error}"),
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_kv::{KvCommand, KvStore};
+
+    use super::*;
+
+    #[test]
+    fn a_proposal_gets_its_id_without_a_copy_and_leaves_its_clones_alone() {
+        let id = |seq| ProposalId {
+            session: SessionId(7),
+            seq,
+        };
+        let of = |seq| Proposal::of::<KvStore>(&KvCommand::put("k", "v"), Some(id(seq))).unwrap();
+        let unnumbered = of(0);
+        let memory = unnumbered.body.as_ptr();
+        let first = unnumbered.with_id(id(1));
+        assert_eq!(first.body.as_ptr(), memory);
+        assert_eq!(first.clone().with_id(id(2)).body, of(2).body);
+        assert_eq!(first.body, of(1).body);
     }
 }
