@@ -9,7 +9,7 @@ mod load;
 mod log;
 mod own_nodes;
 mod peer;
-mod peer_tls;
+mod peers;
 mod plan;
 mod process;
 pub(crate) mod programs;

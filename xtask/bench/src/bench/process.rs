@@ -1,18 +1,24 @@
 //! Child processes of a benchmark: hidden subcommands of this program, or other programs.
 
-use std::{fs::File, path::Path, process::Stdio, time::Duration};
+use std::{
+    fs::File,
+    path::{Path, PathBuf},
+    process::Stdio,
+    time::Duration,
+};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
+use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
     process::{Child, Command},
     time::timeout,
 };
-use xtask_support::usage;
+use xtask_support::{program, usage};
 
 /// Running process, killed on drop.
 #[derive(Debug)]
@@ -81,10 +87,19 @@ impl Process {
         Ok(self.child.start_kill()?)
     }
 
-    /// Waits for the end of the process.
-    pub(super) async fn gone(mut self) -> Result<()> {
+    pub(super) fn has_ended(&mut self) -> Result<bool> {
+        Ok(self.child.try_wait()?.is_some())
+    }
+
+    /// Waits for the end of the process, which can be started again.
+    pub(super) async fn wait(&mut self) -> Result<()> {
         self.child.wait().await?;
         Ok(())
+    }
+
+    /// Waits for the end of the process.
+    pub(super) async fn gone(mut self) -> Result<()> {
+        self.wait().await
     }
 
     /// Process id.
@@ -113,4 +128,25 @@ pub(super) struct Memory {
     pub(super) resident_kib: u64,
     /// Part that belongs to the program and its libraries, which processes share and the system can reclaim.
     pub(super) program_kib: u64,
+}
+
+/// Absolute path of the `rivven-node` program that was `given`, or else of one that is built like this program.
+pub(super) fn node_program(root: &Path, given: Option<&Path>) -> Result<PathBuf> {
+    let profile = if cfg!(debug_assertions) { "sweep" } else { "dist" };
+    let binary = match given {
+        // Hosts have other working directories.
+        Some(binary) => std::path::absolute(binary)?,
+        None => program::build(root, "rivven-node", Some(profile))?,
+    };
+    ensure!(binary.is_file(), "there is no program {}", binary.display());
+    Ok(binary)
+}
+
+/// Allows as many open files as the system does, also to the child processes. Each client or process needs three.
+pub(super) fn raise_open_files() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+        println!("the limit of open files stays as it is: {error}");
+    }
 }

@@ -59,7 +59,7 @@ fn frame(len: usize) -> Vec<u8> {
 }
 
 /// Takes the body of the first frame, if it is complete.
-fn take_frame(bytes: &mut BytesMut) -> Option<BytesMut> {
+pub(super) fn take_frame(bytes: &mut BytesMut) -> Option<BytesMut> {
     let len = u32::from_be_bytes(*bytes.first_chunk()?) as usize;
     if bytes.len() < 4 + len {
         return None;
@@ -83,21 +83,38 @@ struct Shared {
 struct Queue {
     bytes: Vec<u8>,
     waiting: VecDeque<oneshot::Sender<Bytes>>,
+    has_ended: bool,
 }
 
 impl Client {
     pub(super) async fn connect(addr: SocketAddr, tasks: &TaskGroup) -> Result<Self> {
-        Ok(Self::over(super::peer_tls::connect(addr, None).await?, tasks))
+        let stream = super::peers::tls::connect(addr, None).await?;
+        Ok(Self::with_decoder(stream, tasks, |read, _| {
+            Ok(take_frame(read).map(BytesMut::freeze))
+        }))
     }
 
-    pub(super) fn over(stream: Box<dyn ByteStream>, tasks: &TaskGroup) -> Self {
+    /// Speaks another protocol. `decode` takes the next answer from the bytes that were read, if it is complete, and
+    /// handles the other messages before it.
+    pub(super) fn with_decoder(
+        stream: Box<dyn ByteStream>,
+        tasks: &TaskGroup,
+        decode: impl FnMut(&mut BytesMut, &Self) -> Result<Option<Bytes>> + Send + 'static,
+    ) -> Self {
         let (read, write) = tokio::io::split(stream);
         let client = Self(Arc::new(Shared {
             write: write.into(),
             queue: Mutex::default(),
             queued: Notify::new(),
         }));
-        tasks.spawn(read_loop(Arc::clone(&client.0), read));
+        let reader = client.clone();
+        tasks.spawn(async move {
+            let ended = read_loop(&reader, read, decode).await;
+            let mut queue = reader.0.queue();
+            queue.has_ended = true;
+            queue.waiting.clear();
+            ended
+        });
         tasks.spawn(write_loop(Arc::clone(&client.0)));
         client
     }
@@ -109,21 +126,39 @@ impl Client {
         Ok(())
     }
 
-    /// Sends a request, and waits for the answer.
-    pub(super) async fn exchange(&self, body: &[u8]) -> Result<Bytes> {
+    /// Sends `body` behind its length, as [`Self::request`] does.
+    pub(super) fn exchange(&self, body: &[u8]) -> impl Future<Output = Result<Bytes>> + use<> {
+        let len = u32::try_from(body.len()).unwrap_or(u32::MAX);
+        self.request(&[len.to_be_bytes().as_slice(), body])
+    }
+
+    /// Sends a request at once. The future waits for its answer.
+    pub(super) fn request(&self, parts: &[&[u8]]) -> impl Future<Output = Result<Bytes>> + use<> {
         let (answer, answered) = oneshot::channel();
-        let len = u32::try_from(body.len())?.to_be_bytes();
-        let alone = {
-            let mut queue = self.0.queue();
-            queue.bytes.extend_from_slice(&len);
-            queue.bytes.extend_from_slice(body);
-            queue.waiting.push_back(answer);
-            queue.waiting.len() == 1 && self.0.write_now(&mut queue.bytes)
-        };
-        if !alone {
+        self.enqueue(parts, Some(answer));
+        async move { answered.await.context("the connection ended") }
+    }
+
+    /// Sends a message that has no answer.
+    pub(super) fn send(&self, parts: &[&[u8]]) {
+        self.enqueue(parts, None);
+    }
+
+    fn enqueue(&self, parts: &[&[u8]], answer: Option<oneshot::Sender<Bytes>>) {
+        let mut queue = self.0.queue();
+        if queue.has_ended {
+            return;
+        }
+        let is_alone = queue.waiting.is_empty();
+        for part in parts {
+            queue.bytes.extend_from_slice(part);
+        }
+        queue.waiting.extend(answer);
+        let is_written = is_alone && self.0.write_now(&mut queue.bytes);
+        drop(queue);
+        if !is_written {
             self.0.queued.notify_one();
         }
-        answered.await.context("the connection ended")
     }
 }
 
@@ -156,18 +191,29 @@ async fn write_loop(shared: Arc<Shared>) -> Result<()> {
     }
 }
 
-async fn read_loop(shared: Arc<Shared>, mut stream: ReadHalf<Box<dyn ByteStream>>) -> Result<()> {
-    let mut read = BytesMut::with_capacity(READ);
+async fn read_loop(
+    client: &Client,
+    mut stream: ReadHalf<Box<dyn ByteStream>>,
+    mut decode: impl FnMut(&mut BytesMut, &Client) -> Result<Option<Bytes>>,
+) -> Result<()> {
+    let mut read = BytesMut::new();
     let mut answers = Vec::new();
     loop {
-        read.reserve(READ);
+        // While callers hold answers, more room needs a new buffer.
+        if read.capacity() - read.len() < READ / 4 {
+            read.reserve(READ);
+        }
         if stream.read_buf(&mut read).await? == 0 {
             return Ok(());
         }
-        while let Some(body) = take_frame(&mut read) {
-            answers.push(body.freeze());
+        while let Some(answer) = decode(&mut read, client)? {
+            answers.push(answer);
         }
-        let waiting: Vec<_> = shared.queue().waiting.drain(..answers.len()).collect();
+        let waiting: Vec<_> = {
+            let mut queue = client.0.queue();
+            ensure!(answers.len() <= queue.waiting.len(), "an answer has no request");
+            queue.waiting.drain(..answers.len()).collect()
+        };
         for (answer, waiting) in answers.drain(..).zip(waiting) {
             // The caller may have stopped waiting.
             let _ = waiting.send(answer);

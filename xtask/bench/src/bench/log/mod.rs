@@ -1,11 +1,8 @@
-//! `cargo xtask bench log`: `rivven-log` on three processes, beside NATS JetStream and three bare synced files.
+//! `cargo xtask bench log`: `rivven-log` on three processes, with many partitions, much data or a full link.
 
-mod appends;
 mod bursts;
-mod files;
 mod full_link;
 mod idle;
-mod jetstream;
 mod large;
 mod node;
 mod nodes;
@@ -23,7 +20,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::ValueEnum as _;
 use tokio::time::timeout;
 use xtask_scenarios::cluster_test::hosts;
-use xtask_support::{program::in_path, usage};
+use xtask_support::usage;
 
 pub(crate) use self::node::{NodeArgs, main as node};
 use self::setup::{FULL, QUICK, RECORD_BYTES, Setup};
@@ -40,9 +37,6 @@ pub(crate) struct Args {
     /// Run only these rows, separated by commas.
     #[arg(long, value_delimiter = ',', value_name = "ROW")]
     only: Vec<Row>,
-    /// Program of NATS. Default: `nats-server` in PATH, or that of Debian's package.
-    #[arg(long, value_name = "PATH")]
-    nats: Option<PathBuf>,
     /// Carrier of our client: quic or tcp.
     #[arg(long, value_name = "NAME", default_value = "tcp")]
     carrier: rivven_transport::Carrier,
@@ -54,8 +48,6 @@ pub(crate) struct Args {
 /// Subject of the measurements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Row {
-    /// Rate and latency of appends to one partition.
-    Appends,
     /// Bursts of records after a pause, beside those without one.
     Bursts,
     /// Appends over 1,000 partitions, beside one.
@@ -77,16 +69,6 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
         dir.display()
     );
     println!("conditions: {}", usage::conditions());
-    let debian = || Some(PathBuf::from("/usr/sbin/nats-server")).filter(|path| path.is_file());
-    let nats = args
-        .nats
-        .clone()
-        .or_else(|| in_path("nats-server"))
-        .or_else(debian);
-    match &nats {
-        Some(program) => println!("JetStream: nats-server {}", jetstream::version(program)?.0),
-        None => println!("JetStream: not measured; install nats-server, or name its program with --nats"),
-    }
     let isolated = hosts::isolate();
     if let Err(reason) = &isolated {
         println!("packets and bytes are not counted without a network namespace: {reason:#}");
@@ -94,7 +76,6 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
     let setup = Setup {
         carrier: args.carrier,
         dir,
-        nats,
         is_isolated: isolated.is_ok(),
         sizes: if args.common.quick { QUICK } else { FULL },
     };
@@ -117,7 +98,6 @@ impl Row {
     async fn measure(self, setup: &Setup, report: &mut Report) -> Result<()> {
         let measured = async {
             match self {
-                Self::Appends => Box::pin(appends::measure(setup, report)).await,
                 Self::Bursts => Box::pin(bursts::measure(setup, report)).await,
                 Self::Spread => Box::pin(spread::measure(setup, report)).await,
                 Self::Large => Box::pin(large::measure(setup, report)).await,

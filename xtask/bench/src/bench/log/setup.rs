@@ -15,7 +15,6 @@ pub(super) const RECORD: Bytes = Bytes::from_static(&[7; RECORD_BYTES]);
 pub(super) struct Setup {
     pub(super) carrier: rivven_transport::Carrier,
     pub(super) dir: PathBuf,
-    pub(super) nats: Option<PathBuf>,
     /// Whether the run has a network namespace of its own.
     pub(super) is_isolated: bool,
     pub(super) sizes: Sizes,

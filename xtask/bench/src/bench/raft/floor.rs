@@ -15,8 +15,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 
-use super::reference::Reference;
-use crate::bench::{process::Process, wire::RESPONSE};
+use crate::bench::{peers::reference::Reference, process::Process, wire::RESPONSE};
 
 /// Size of the read buffer, in bytes.
 const READ: usize = 256 << 10;

@@ -3,7 +3,6 @@
 mod floor;
 mod group;
 pub(super) mod node;
-pub(super) mod reference;
 mod slow;
 pub(super) mod writes;
 
@@ -25,11 +24,11 @@ pub(crate) use self::{
 };
 use self::{
     group::{Group, Shape, Usage},
-    reference::Reference,
     writes::{Counter, VALUE_BYTES, key},
 };
 use super::{
     load::{self, LoadResults, WARM_UP},
+    peers::reference::Reference,
     report::{CommonArgs, Report},
 };
 

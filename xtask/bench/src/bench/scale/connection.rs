@@ -1,4 +1,4 @@
-//! The same requests to the nodes and to etcd. Field numbers are those of etcd's `rpc.proto` and `v3lock.proto`.
+//! The same requests to the nodes and to etcd. Field numbers are those of etcd's `rpc.proto`.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use rivven_cluster::{
 };
 use rivven_transport::TaskGroup;
 
-use super::{
-    etcd::{self, Message},
-    trial::Task,
+use super::trial::Task;
+use crate::bench::{
+    peers::etcd::{self, Message},
+    raft::writes::VALUE_BYTES,
 };
-use crate::bench::raft::writes::{Counter, VALUE_BYTES};
 
 pub(super) const VALUE: Bytes = Bytes::from_static(&[7; VALUE_BYTES]);
 
@@ -43,25 +43,25 @@ impl Connection {
     pub(super) async fn put(&self, key: &str) -> Result<()> {
         match self {
             Self::Nodes(client) => Ok(client.kv().put(key, VALUE).await.map(drop)?),
-            Self::Etcd(client) => client.clone().put(key).await,
+            Self::Etcd(client) => client.clone().put(key, &VALUE).await,
         }
     }
 
-    /// Grants a lease. `number` is unique in a trial.
-    pub(super) async fn lease(&self, number: u32) -> Result<Lease> {
+    /// Grants a lease.
+    pub(super) async fn lease(&self) -> Result<Lease> {
         Ok(match self {
             Self::Nodes(client) => Lease::Nodes(client.clone(), client.kv().grant_lease(LEASE_TTL).await?),
-            Self::Etcd(client) => Lease::Etcd(client.clone(), grant(client, number).await?, None),
+            Self::Etcd(client) => Lease::Etcd(client.clone(), client.clone().grant(LEASE_TTL).await?, None),
         })
     }
 
-    /// Grants a lease, and has it renewed at `interval` until an error. `number` is unique in a trial.
-    pub(super) async fn keep_lease(self, number: u32, interval: Duration) -> Result<()> {
+    /// Grants a lease, and has it renewed at `interval` until an error.
+    pub(super) async fn keep_lease(self, interval: Duration) -> Result<()> {
         if let Self::Nodes(client) = &self {
             let kv = client.kv();
             return Err(kv.keep_alive(kv.grant_lease(interval * 3).await?).await.into());
         }
-        let mut lease = self.lease(number).await?;
+        let mut lease = self.lease().await?;
         let mut ticks = tokio::time::interval(interval);
         loop {
             ticks.tick().await;
@@ -87,39 +87,17 @@ impl Connection {
                 }))
             }
             Self::Etcd(client) => {
-                let create = |key| Message::default().message(1, Message::default().bytes(1, key));
                 let (first, rest) = keys.split_first().context("there is no key to watch")?;
                 let mut stream = client
                     .clone()
-                    .stream("etcdserverpb.Watch/Watch", create(first))
+                    .stream("etcdserverpb.Watch/Watch", Message::watch(first, 0))
                     .await?;
                 stream.answered().await?;
                 for key in rest {
-                    stream.send(create(key))?;
+                    stream.send(Message::watch(key, 0))?;
                     stream.answered().await?;
                 }
                 Ok(tasks.spawn(async move { stream.answered().await }))
-            }
-        }
-    }
-
-    /// Acquires and releases one lock until an error, and counts the acquisitions. `number` is unique in a trial.
-    pub(super) async fn contend(self, number: u32, acquired: Counter) -> Result<()> {
-        match self {
-            Self::Nodes(client) => loop {
-                let guard = client.lock("lock").lock().await?;
-                acquired.next();
-                guard.unlock().await?;
-            },
-            Self::Etcd(client) => {
-                let lease = grant(&client, number).await?;
-                loop {
-                    let lock = Message::default().bytes(1, "lock").number(2, lease);
-                    client.clone().call("v3lockpb.Lock/Lock", lock).await?;
-                    acquired.next();
-                    let unlock = Message::default().bytes(1, format!("lock/{lease:x}"));
-                    client.clone().call("v3lockpb.Lock/Unlock", unlock).await?;
-                }
             }
         }
     }
@@ -134,7 +112,7 @@ impl Lease {
                 Ok(())
             }
             Self::Etcd(client, id, _) => {
-                let put = Message::put(key).number(3, *id);
+                let put = Message::put(key, &VALUE).number(3, *id);
                 client.clone().call("etcdserverpb.KV/Put", put).await
             }
         }
@@ -154,16 +132,4 @@ impl Lease {
             }
         }
     }
-}
-
-/// Grants a lease of etcd, and returns its id.
-async fn grant(client: &etcd::Client, number: u32) -> Result<u64> {
-    // With the id 0, etcd would choose one.
-    let id = u64::from(number) + 1;
-    let grant = Message::default().number(1, LEASE_TTL.as_secs()).number(2, id);
-    client
-        .clone()
-        .call("etcdserverpb.Lease/LeaseGrant", grant)
-        .await?;
-    Ok(id)
 }

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use rivven_cluster::NodeId;
-use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::time::sleep;
 use xtask_support::usage;
 
@@ -26,6 +25,7 @@ use super::{
     nodes::{FOUNDERS, Nodes, follower},
     trial::{Build, Setup, Trial},
 };
+use crate::bench::process::raise_open_files;
 
 pub(in crate::bench) use self::clients::main as run_clients;
 pub(super) use self::figures::Summary;
@@ -239,13 +239,4 @@ async fn grow(trial: &mut Trial<'_>, nodes: &mut Nodes) -> Result<()> {
     trial.add("idle leader", leader / seconds, "ms/s");
     trial.add("idle learner", learner / seconds, "ms/s");
     Ok(())
-}
-
-/// Allows as many open files as the system does, also to the child processes. Each client or process needs three.
-fn raise_open_files() {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        println!("the limit of open files stays as it is: {error}");
-    }
 }

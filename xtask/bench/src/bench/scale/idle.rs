@@ -38,7 +38,7 @@ pub(super) async fn clients(trial: &mut Trial<'_>) -> Result<()> {
         async move {
             let key = format!("client/{number}");
             let client = servers.connect(number / CLIENTS_PER_CERTIFICATE, tasks).await?;
-            let lease = client.lease(number).await?;
+            let lease = client.lease().await?;
             lease.put(&key).await?;
             let watch = client.watch(std::slice::from_ref(&key), tasks).await?;
             anyhow::Ok((key, lease, watch))

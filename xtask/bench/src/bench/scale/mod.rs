@@ -2,10 +2,8 @@
 
 mod connection;
 mod delete;
-mod etcd;
 mod events;
 mod idle;
-mod installed;
 mod nodes;
 mod partitions;
 mod requests;
@@ -14,7 +12,6 @@ mod servers;
 mod trial;
 mod wan;
 mod work;
-mod zookeeper;
 
 use std::{
     path::{Path, PathBuf},
@@ -22,19 +19,22 @@ use std::{
 };
 
 use anyhow::{Result, anyhow, bail, ensure};
-use clap::ValueEnum as _;
+use clap::{ValueEnum as _, builder::RangedU64ValueParser};
 use tokio::time::timeout;
 use xtask_scenarios::cluster_test::hosts;
 use xtask_support::{program, usage};
 
 use self::{
     events::{Scene, Summary},
-    installed::{Installed, ReferenceArgs},
     requests::{Comparison, Pace, Requests, Shape},
     trial::{Build, Figures, Setup, Trial, report_beside},
 };
 use super::{
-    raft::reference::System,
+    peers::{
+        installed::{self, Installed, ReferenceArgs},
+        reference::System,
+    },
+    process::node_program,
     report::{CommonArgs, Report},
 };
 
@@ -96,6 +96,10 @@ pub(crate) struct Args {
     /// In planned restarts, send SIGTERM without `node drain --wait`.
     #[arg(long)]
     no_drain: bool,
+    /// Number of connections that the clients of each system share. More than one
+    /// favours ZooKeeper, which reads one request of each at a time.
+    #[arg(long, value_name = "N", default_value_t = 16, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
+    connections: usize,
     /// Run as a process of clients, with this plan.
     #[arg(long, hide = true, value_name = "JSON")]
     pub(super) run_clients: Option<String>,
@@ -118,8 +122,6 @@ enum Row {
     Leases,
     /// N leases of 3 s that `keep_alive` renews, each once per second.
     KeepAlive,
-    /// Hand-overs of a lock among N contenders.
-    Locks,
     /// One leader change, to a watcher of N partitions.
     LeaderChange,
     /// Fail-over with N partitions.
@@ -170,7 +172,6 @@ impl Row {
             Self::Watches => (20, &[1_000, 10_000], "watches"),
             Self::Clients | Self::Restart => (10, &[500, 5_000], "clients"),
             Self::Leases | Self::KeepAlive => (50, &[500, 5_000], "leases"),
-            Self::Locks => (10, &[10, 100, 1_000], "contenders"),
             Self::LeaderChange => (160, &[1_600, 16_000], "partitions"),
             Self::FailOver => (100, &[100_000, 1_000_000], "partitions"),
             Self::Wan => (4, &[16, 64, 160], "writers"),
@@ -226,7 +227,7 @@ impl Row {
     const fn applies_to_etcd(self, size: u32) -> bool {
         match self {
             Self::Idle => size == 3,
-            Self::Watches | Self::Clients | Self::Leases | Self::KeepAlive | Self::Locks | Self::Wan => true,
+            Self::Watches | Self::Clients | Self::Leases | Self::KeepAlive | Self::Wan => true,
             _ => false,
         }
     }
@@ -240,7 +241,6 @@ impl Row {
             Self::Restart => restart::clients(trial).await,
             Self::Leases => work::leases(trial).await,
             Self::KeepAlive => work::keep_alive(trial).await,
-            Self::Locks => work::locks(trial).await,
             Self::LeaderChange => partitions::leader_change(trial).await,
             Self::FailOver => partitions::fail_over(trial).await,
             Self::Wan => wan::writes(trial).await,
@@ -253,17 +253,7 @@ impl Row {
 
 /// Runs the selected rows. Fails at the end if a measurement of the nodes has failed.
 pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
-    let (profile, bare_profile) = if cfg!(debug_assertions) {
-        ("sweep", "sweep")
-    } else {
-        ("dist", "release")
-    };
-    let binary = match &args.binary {
-        // The path must be absolute, because hosts have other working directories.
-        Some(binary) => std::path::absolute(binary)?,
-        None => program::build(root, "rivven-node", Some(profile))?,
-    };
-    ensure!(binary.is_file(), "there is no program {}", binary.display());
+    let binary = node_program(root, args.binary.as_deref())?;
     println!(
         "scale: {} with default settings, clients over {}",
         binary.display(),
@@ -271,14 +261,18 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
     );
     println!("conditions: {}", usage::conditions());
     // Fetched before the network is left.
-    let peers = match (args.no_peers, args.common.quick) {
-        (true, _) => Vec::new(),
-        (false, true) => args.references.installed(),
-        (false, false) => args
-            .references
-            .clone()
-            .with_newest(&program::target_directory(root)?)
-            .installed(),
+    let peers = if args.no_peers {
+        Vec::new()
+    } else if args.common.quick || args.references.is_complete() {
+        args.references.installed()
+    } else {
+        let newest = installed::newest(&program::target_directory(root)?);
+        args.references.clone().with_newest(newest.as_deref()).installed()
+    };
+    let bare_profile = if cfg!(debug_assertions) {
+        "sweep"
+    } else {
+        "release"
     };
     let openraft = args
         .openraft
@@ -339,7 +333,7 @@ fn setup(args: &Args, binary: PathBuf, openraft: Option<PathBuf>) -> Result<Setu
         drains: !args.no_drain,
         pause: time(args.pause_seconds, 200, 2_000),
         is_isolated: false,
-        connections: args.references.connections,
+        connections: args.connections,
         settle: time(None, 500, 8_000),
         idle: time(args.idle_seconds, 1_000, 15_000),
         load: time(args.load_seconds, 500, 2_000),

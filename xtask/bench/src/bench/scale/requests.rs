@@ -10,14 +10,13 @@ use tokio::time::sleep;
 
 use self::session::Sessions;
 use super::{
-    installed::Installed,
     nodes::{FOUNDERS, Nodes},
     servers::Servers,
     trial::{Figures, Setup, Trial, report_beside},
 };
 use crate::bench::{
     load::{self, LoadResults, WARM_UP},
-    raft::reference::System,
+    peers::{installed::Installed, reference::System},
     report::Report,
 };
 

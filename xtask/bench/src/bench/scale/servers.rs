@@ -16,13 +16,15 @@ use tokio::net::TcpStream;
 
 use super::{
     connection::Connection,
-    etcd,
     nodes::Nodes,
     trial::{STEP_LIMIT, Trial},
 };
 use crate::bench::{
+    peers::{
+        etcd,
+        reference::{Reference, free_ports},
+    },
     process::Process,
-    raft::reference::{Reference, free_ports},
 };
 
 /// Number of clients that share a certificate, and so its quotas.

@@ -7,8 +7,7 @@ use rivven_transport::TaskGroup;
 use tokio::task::JoinHandle;
 use xtask_support::usage;
 
-use super::installed::Installed;
-use crate::bench::{cost::Cost, report::Report};
+use crate::bench::{cost::Cost, peers::installed::Installed, report::Report};
 
 /// Time limit of each step.
 pub(super) const STEP_LIMIT: Duration = Duration::from_secs(60);

@@ -17,13 +17,13 @@ use xtask_scenarios::cluster_test::{
 
 use super::{
     connection::Connection,
-    etcd,
     nodes::{DISK_MB, Nodes, follower},
     trial::Trial,
     work::put_load,
 };
 use crate::bench::{
     load,
+    peers::etcd,
     raft::writes::{Counter, VALUE_BYTES, key},
 };
 

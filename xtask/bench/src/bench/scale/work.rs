@@ -1,4 +1,4 @@
-//! Rows under load: puts beside watches, lease renewals and locks.
+//! Rows under load: puts beside watches, and lease renewals.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,7 +18,7 @@ use crate::bench::{
     raft::writes::{Counter, key},
 };
 
-/// Number of clients that share the watches, leases or contenders.
+/// Number of clients that share the watches or leases.
 const CLIENTS: u32 = 10;
 
 /// Interval of the puts beside watches. Faster puts would share the wake-ups that they cause.
@@ -96,7 +96,7 @@ pub(super) async fn leases(trial: &mut Trial<'_>) -> Result<()> {
     let servers = Servers::start(trial, FOUNDERS).await?;
     let clients = servers.connect_all(CLIENTS, &trial.tasks).await?;
     let grants = stream::iter((0..trial.size).zip(clients.iter().cycle()));
-    let grants = grants.map(|(number, client)| client.lease(number));
+    let grants = grants.map(|(_, client)| client.lease());
     let leases: Vec<_> = grants.buffer_unordered(GRANTS).try_collect().await?;
     let renewed = Counter::default();
     let began = Instant::now();
@@ -125,7 +125,7 @@ pub(super) async fn keep_alive(trial: &mut Trial<'_>) -> Result<()> {
         .zip(clients.iter().cycle())
         .map(|(number, client)| {
             let begins = sleep(trial.setup.settle / 2 * number / trial.size);
-            let keeping = client.clone().keep_lease(number, RENEWAL_INTERVAL);
+            let keeping = client.clone().keep_lease(RENEWAL_INTERVAL);
             trial.tasks.spawn(async move {
                 begins.await;
                 keeping.await
@@ -141,18 +141,6 @@ pub(super) async fn keep_alive(trial: &mut Trial<'_>) -> Result<()> {
     let renewals = f64::from(trial.size) * cost.seconds / RENEWAL_INTERVAL.as_secs_f64();
     trial.add_each(cost, renewals);
     check_running(&mut keepers).await
-}
-
-/// Measures contenders that release the lock at once, and queue again.
-pub(super) async fn locks(trial: &mut Trial<'_>) -> Result<()> {
-    let servers = Servers::start(trial, FOUNDERS).await?;
-    let clients = servers.connect_all(CLIENTS, &trial.tasks).await?;
-    let acquired = Counter::default();
-    let contenders = (0..trial.size).zip(clients.iter().cycle());
-    let contenders = contenders.map(|(number, client)| client.clone().contend(number, acquired.clone()));
-    let contenders = contenders.map(|contender| trial.tasks.spawn(contender)).collect();
-    sleep(trial.setup.settle / 2).await;
-    sustained(trial, &servers, contenders, &acquired).await
 }
 
 /// Measures tasks that repeat a request until it fails, and count it in `done`.

@@ -18,7 +18,7 @@ use super::{
     etcd_client::EtcdClient,
     messages::{CONNECTED, Journal, Load, Loss, Plan, Request, Target, Written, now},
 };
-use crate::bench::{peer_tls::PeerTls, raft::writes::VALUE_BYTES, scale::trial::STEP_LIMIT};
+use crate::bench::{peers::tls::PeerTls, raft::writes::VALUE_BYTES, scale::trial::STEP_LIMIT};
 
 /// Number of clients that first connect at a time.
 const CONNECTING: usize = 16;

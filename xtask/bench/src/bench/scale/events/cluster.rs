@@ -16,11 +16,13 @@ use super::{
     messages::{Load, Target, Write},
 };
 use crate::bench::{
-    process::Process,
-    raft::reference::Reference,
-    scale::{
+    peers::{
         etcd::{self, Message},
         installed::Installed,
+        reference::Reference,
+    },
+    process::Process,
+    scale::{
         nodes::Nodes,
         servers::CLIENTS_PER_CERTIFICATE,
         trial::{Build, STEP_LIMIT, Trial},
@@ -70,9 +72,7 @@ impl Cluster {
 
     pub(super) async fn of_etcd(etcd: &Installed) -> Result<Self> {
         let dir = tempfile::tempdir()?;
-        // The default of 2 GB is too little for 1 GB of values.
-        let quota = ["--quota-backend-bytes=8000000000"];
-        let members = Box::new(etcd::start(dir.path(), &etcd.path, etcd.has_tls, &quota)?);
+        let members = Box::new(etcd::start(dir.path(), &etcd.path, etcd.has_tls)?);
         members.leader().await?;
         Ok(Self::Etcd { members, dir })
     }
@@ -143,10 +143,7 @@ impl Cluster {
                 let stream = members.connect(members.leader().await?).await?;
                 let client = etcd::Client::with(stream, &trial.tasks).await?;
                 let written = batches.map(|keys| {
-                    // Field 2 of `TxnRequest` has the operations, and field 2 of an operation is a put.
-                    let puts = keys.map(|key| Message::default().bytes(1, key).bytes(2, LARGE_VALUE));
-                    let operations = puts.map(|put| Message::default().message(2, put));
-                    let txn = operations.fold(Message::default(), |txn, put| txn.message(2, put));
+                    let txn = keys.fold(Message::default(), |txn, key| txn.then_put(&key, &LARGE_VALUE));
                     client.clone().call("etcdserverpb.KV/Txn", txn)
                 });
                 written.buffer_unordered(FILLERS).try_collect().await

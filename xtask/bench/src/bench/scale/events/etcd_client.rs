@@ -15,9 +15,11 @@ use tokio::{
 };
 
 use crate::bench::{
-    peer_tls::{self, PeerTls},
+    peers::{
+        etcd::{self, Fields, Message},
+        tls::{self, PeerTls},
+    },
     raft::writes::Counter,
-    scale::etcd::{self, Fields, Message},
 };
 
 /// Time limit of a call. A call that a dead leader has swallowed would otherwise wait 7 s for etcd's own limit.
@@ -62,20 +64,20 @@ impl EtcdClient {
     }
 
     pub(super) async fn put(&self, key: &str, value: &[u8]) -> Result<()> {
-        let put = Message::default().bytes(1, key).bytes(2, value);
+        let put = Message::put(key, value);
         self.call("etcdserverpb.KV/Put", put).await.map(drop)
     }
 
     /// Grants a lease, and returns its id.
     pub(super) async fn grant(&self, ttl: Duration) -> Result<u64> {
-        let grant = Message::default().number(1, ttl.as_secs());
+        let grant = Message::grant(ttl);
         let granted = self.call("etcdserverpb.Lease/LeaseGrant", grant).await?;
         Ok(granted.number(2))
     }
 
     /// Acquires a lock that ends with `lease`.
     pub(super) async fn lock(&self, name: &str, lease: u64) -> Result<()> {
-        let lock = Message::default().bytes(1, name).number(2, lease);
+        let lock = Message::lock(name, lease);
         self.call("v3lockpb.Lock/Lock", lock).await.map(drop)
     }
 
@@ -112,8 +114,7 @@ impl EtcdClient {
         revision: &mut u64,
         deliver: &mut impl FnMut(u64, Bytes),
     ) -> Result<()> {
-        let create = Message::default().bytes(1, key).number(3, *revision);
-        let create = Message::default().message(1, create);
+        let create = Message::watch(key, *revision);
         let member = self.next_member().await?;
         let mut stream = member.clone().stream("etcdserverpb.Watch/Watch", create).await?;
         loop {
@@ -158,7 +159,7 @@ async fn stay_connected(
     current: watch::Sender<Option<etcd::Client>>,
 ) {
     loop {
-        if let Ok(stream) = peer_tls::connect(member, tls.as_deref()).await
+        if let Ok(stream) = tls::connect(member, tls.as_deref()).await
             && let Ok((client, connection)) = etcd::Client::handshake(stream).await
         {
             current.send_replace(Some(client));

@@ -11,15 +11,11 @@ use tokio::sync::Mutex;
 
 use super::{Requests, Shape};
 use crate::bench::{
-    raft::{
-        reference::System,
-        writes::{Counter, KEYS, key},
-    },
+    peers::{etcd, reference::System, zookeeper},
+    raft::writes::{Counter, KEYS, key},
     scale::{
         connection::VALUE,
-        etcd,
         servers::{CLIENTS_PER_CERTIFICATE, Servers},
-        zookeeper,
     },
     tcp,
 };
@@ -136,8 +132,8 @@ impl Session {
             Self::Nodes(client) => Ok(client.kv().put(key, VALUE).await.map(drop)?),
             Self::Http(client) => Ok(client.lock().await.put(key, VALUE).await.map(drop)?),
             Self::Floor(client) => client.clone().call(VALUE).await,
-            Self::Etcd(client) => client.clone().put(key).await,
-            Self::ZooKeeper(client) => client.clone().put(key).await,
+            Self::Etcd(client) => client.clone().put(key, &VALUE).await,
+            Self::ZooKeeper(client) => client.put(key, &VALUE).await,
         }
     }
 

@@ -1,6 +1,6 @@
 //! [`Shape`]: the requests, connections and pace of a load.
 
-use crate::bench::raft::reference::System;
+use crate::bench::peers::reference::System;
 
 /// Kind of the requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

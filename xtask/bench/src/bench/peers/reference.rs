@@ -16,11 +16,11 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::writes::VALUE_BYTES;
+use super::tls::{self, PeerTls};
 use crate::bench::{
     load::{self, LoadResults},
-    peer_tls::{self, PeerTls},
     process::Process,
+    raft::writes::VALUE_BYTES,
     tcp,
 };
 
@@ -62,7 +62,7 @@ impl System {
 }
 
 impl Reference {
-    pub(super) const fn name(&self) -> &'static str {
+    pub(in crate::bench) const fn name(&self) -> &'static str {
         self.system.name(self.tls.is_some())
     }
 
@@ -83,7 +83,7 @@ impl Reference {
     }
 
     pub(in crate::bench) async fn connect(&self, member: SocketAddr) -> Result<Box<dyn ByteStream>> {
-        peer_tls::connect(member, self.tls.as_ref()).await
+        tls::connect(member, self.tls.as_ref()).await
     }
 
     fn plain(&self, member: SocketAddr) -> SocketAddr {
@@ -148,7 +148,7 @@ impl Reference {
     }
 
     /// Kills the processes, and waits for their end.
-    pub(super) async fn stop(self) -> Result<()> {
+    pub(in crate::bench) async fn stop(self) -> Result<()> {
         // The leader of the baseline last started, and reports the end of a follower.
         for mut process in self.processes.into_iter().rev() {
             process.kill()?;

@@ -17,17 +17,17 @@ use tokio_rustls::TlsConnector;
 
 /// One certificate for all servers and clients of a system.
 #[derive(Debug)]
-pub(super) struct PeerTls {
+pub(in crate::bench) struct PeerTls {
     /// Path of the authority's certificate.
-    pub(super) authority: String,
+    pub(in crate::bench) authority: String,
     /// Path of a file with the key and the certificate.
-    pub(super) identity: String,
+    pub(in crate::bench) identity: String,
     client: Arc<ClientConfig>,
 }
 
 impl PeerTls {
     /// Creates the files in `dir`. The peers check addresses, which the certificates of nodes do not have.
-    pub(super) fn create(dir: &Path, protocol: Option<&[u8]>) -> Result<Self> {
+    pub(in crate::bench) fn create(dir: &Path, protocol: Option<&[u8]>) -> Result<Self> {
         for arguments in [
             "-subj /CN=ca -keyout ca.key -out ca.pem",
             "-subj /CN=localhost -CA ca.pem -CAkey ca.key -keyout key.pem -out cert.pem -addext basicConstraints=CA:FALSE \
@@ -52,7 +52,7 @@ impl PeerTls {
     }
 
     /// Reads the files that [`Self::create`] has written to `dir`.
-    pub(super) fn load(dir: &Path, protocol: Option<&[u8]>) -> Result<Self> {
+    pub(in crate::bench) fn load(dir: &Path, protocol: Option<&[u8]>) -> Result<Self> {
         let both = fs::read(dir.join("both.pem"))?;
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(&fs::read(dir.join("ca.pem"))?)?)?;
@@ -72,12 +72,18 @@ impl PeerTls {
     }
 }
 
-pub(super) async fn connect(addr: SocketAddr, tls: Option<&PeerTls>) -> Result<Box<dyn ByteStream>> {
+pub(in crate::bench) async fn connect(
+    addr: SocketAddr,
+    tls: Option<&PeerTls>,
+) -> Result<Box<dyn ByteStream>> {
     secure(TcpStream::connect(addr).await?, tls).await
 }
 
 /// Performs the handshake on `stream`, if there is `tls`.
-pub(super) async fn secure(stream: TcpStream, tls: Option<&PeerTls>) -> Result<Box<dyn ByteStream>> {
+pub(in crate::bench) async fn secure(
+    stream: TcpStream,
+    tls: Option<&PeerTls>,
+) -> Result<Box<dyn ByteStream>> {
     stream.set_nodelay(true)?;
     let Some(tls) = tls else {
         return Ok(Box::new(stream));

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Unpacks etcd and ZooKeeper of Debian's unstable suite into the directory $1, from the mirror that apt already uses.
-# Installs nothing. ZooKeeper needs the libraries of the installed package libzookeeper-java.
+# Unpacks etcd, etcdctl, nats-server and ZooKeeper of Debian's unstable suite into the directory $1, from the mirror that
+# apt already uses. Installs nothing. ZooKeeper needs the libraries of the installed package libzookeeper-java.
 set -eu
 work=$1.partial
 rm -rf "$work"
@@ -15,12 +15,13 @@ sid() {
     -o Acquire::Languages=none "$@"
 }
 sid update
-sid download etcd-server libzookeeper-java
+sid download etcd-server etcd-client nats-server libzookeeper-java
 for package in ./*.deb; do dpkg-deb --extract "$package" files; done
 files/usr/bin/etcd --version
-cp files/usr/bin/etcd done
+cp files/usr/bin/etcd files/usr/bin/etcdctl files/usr/sbin/nats-server done
 cp -L files/usr/share/java/zookeeper-jute.jar done/zookeeper
 mkdir done/zookeeper/lib
 cp -L files/usr/share/java/zookeeper.jar done/zookeeper/lib
+rm -rf "$1"
 mv done "$1"
 rm -rf "$work"
