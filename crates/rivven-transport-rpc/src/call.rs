@@ -7,6 +7,7 @@ pub(crate) mod deadline;
 pub mod failures;
 pub(crate) mod limits;
 pub(crate) mod long_polls;
+pub(crate) mod parts;
 pub(crate) mod trace;
 
 use std::{fmt, time::Duration};

@@ -5,6 +5,7 @@ pub use crate::{
         attempts::FailedAttempts,
         failures,
         limits::{CallLimits, CallOrigin, CallPermit, Load, Waiting, WaitingCalls},
+        parts::{MAX_UNSENT_PART_BYTES, PartReceiver, PartSender, part_sender, with_part_sender},
     },
     limits::{IDLE_TIMEOUT, MAX_IN_FLIGHT, MAX_WAITING, keyed::KeyedLimits, pause::PauseLimit},
     method::{

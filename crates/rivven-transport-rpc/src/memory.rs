@@ -11,6 +11,7 @@ mod hub;
 mod inbox;
 pub(crate) mod limits;
 pub(crate) mod link;
+mod parts;
 pub(crate) mod serve;
 mod socket;
 #[cfg(test)]

@@ -24,7 +24,7 @@ use self::link_fault::LinkFault;
 use crate::{
     CallCtx, CallError, Class, LinkEstimate, LocalIdentity, MAX_CALL_TIME, Method, MethodSpec, PathStats,
     PeerIdentity, PeerVerdict, Rejection, TlsServer, TraceContext, TransferPipe, TransferSpec,
-    call::{chain::CallChain, failures, long_polls::LongPolls},
+    call::{chain::CallChain, failures, long_polls::LongPolls, parts::PartReceiver},
     identity::{PresentedCertificate, Revocations},
     limits::pause::PauseLimit,
     method::{CalledPartition, FIRST_PROGRAM_ID, decode},
@@ -69,6 +69,19 @@ pub trait Network: Send + Sync + 'static {
         body: Bytes,
         ctx: CallCtx,
     ) -> BoxFuture<'_, Result<Bytes, CallError>>;
+
+    /// Like [`Self::call`], and passes the parts that the handler sends to `parts`. By default the call takes none.
+    #[doc(hidden)]
+    fn call_with_parts(
+        &self,
+        to: NodeId,
+        method: MethodSpec,
+        body: Bytes,
+        ctx: CallCtx,
+        _parts: Option<PartReceiver>,
+    ) -> BoxFuture<'_, Result<Bytes, CallError>> {
+        self.call(to, method, body, ctx)
+    }
 
     /// Opens the stream of one transfer to `to`. Waits for a connection until `until`.
     ///
@@ -264,13 +277,14 @@ impl Transport {
         spec: MethodSpec,
         body: Bytes,
         ctx: CallCtx,
+        parts: Option<PartReceiver>,
     ) -> Result<Bytes, CallError> {
         if self.check.get().is_none() {
-            return self.network.call(to, spec, body, ctx).await;
+            return self.network.call_with_parts(to, spec, body, ctx, parts).await;
         }
         self.check_callee(to, spec.name, ctx.deadline).await?;
         let checked = self.peer(to);
-        let response = self.network.call(to, spec, body, ctx).await?;
+        let response = self.network.call_with_parts(to, spec, body, ctx, parts).await?;
         if self.peer(to).is_some_and(|peer| Some(peer) != checked) {
             let again = self.check_callee(to, spec.name, ctx.deadline).await;
             again.map_err(|error| CallError::MaybeExecuted {
@@ -308,17 +322,40 @@ impl Transport {
         request: &M::Request,
         ctx: CallCtx,
     ) -> impl Future<Output = Result<M::Response, CallError>> {
-        self.call_leader_of::<M>(to, None, request, ctx)
+        self.call_typed::<M>(to, None, request, ctx, None)
+    }
+
+    /// Like [`Self::call`], and passes the parts that the handler sends before its response to `parts`.
+    #[doc(hidden)]
+    pub fn call_with_parts<M: Method>(
+        &self,
+        to: NodeId,
+        request: &M::Request,
+        ctx: CallCtx,
+        parts: PartReceiver,
+    ) -> impl Future<Output = Result<M::Response, CallError>> {
+        self.call_typed::<M>(to, None, request, ctx, Some(parts))
     }
 
     /// Like [`Self::call`]. With a `partition`, the node refuses the call of a program unless it leads that partition.
     #[doc(hidden)]
-    pub async fn call_leader_of<M: Method>(
+    pub fn call_leader_of<M: Method>(
         &self,
         to: NodeId,
         partition: Option<CalledPartition>,
         request: &M::Request,
         ctx: CallCtx,
+    ) -> impl Future<Output = Result<M::Response, CallError>> {
+        self.call_typed::<M>(to, partition, request, ctx, None)
+    }
+
+    async fn call_typed<M: Method>(
+        &self,
+        to: NodeId,
+        partition: Option<CalledPartition>,
+        request: &M::Request,
+        ctx: CallCtx,
+        parts: Option<PartReceiver>,
     ) -> Result<M::Response, CallError> {
         let is_of_program = M::ID >= FIRST_PROGRAM_ID;
         let mut spec = MethodSpec::of::<M>();
@@ -337,7 +374,7 @@ impl Transport {
         // A call to this node takes no slot.
         let prompt = M::without_wait(request).filter(|_| to != self.local().node);
         let response = match prompt.map(|prompt| encode(&prompt)).transpose()? {
-            None => self.call_encoded(to, spec, encoded, ctx).await,
+            None => self.call_encoded(to, spec, encoded, ctx, parts).await,
             Some(prompt) => Box::pin(self.long_poll(to, spec, encoded, prompt, ctx)).await,
         };
         let response = match is_of_program {
@@ -363,7 +400,9 @@ impl Transport {
         ctx: CallCtx,
     ) -> Result<Bytes, CallError> {
         let shape = spec.shape;
-        let response = self.call_encoded(to, spec, Encoded { body, shape }, ctx).await;
+        let response = self
+            .call_encoded(to, spec, Encoded { body, shape }, ctx, None)
+            .await;
         response.map_err(failures::for_program)
     }
 
@@ -378,10 +417,10 @@ impl Transport {
     ) -> Result<Bytes, CallError> {
         let method = (spec.id, spec.name_hash());
         if let Some(_permits) = self.long_polls.try_hold(to, method) {
-            return self.call_encoded(to, spec, body, ctx).await;
+            return self.call_encoded(to, spec, body, ctx, None).await;
         }
         let _permit = self.long_polls.replace(to, method, ctx.deadline).await?;
-        self.call_encoded(to, spec, prompt, ctx).await
+        self.call_encoded(to, spec, prompt, ctx, None).await
     }
 
     /// Part of [`Self::call`] that does not depend on the method's types.
@@ -391,6 +430,7 @@ impl Transport {
         mut spec: MethodSpec,
         Encoded { body, shape }: Encoded,
         ctx: CallCtx,
+        parts: Option<PartReceiver>,
     ) -> Result<Bytes, CallError> {
         if let Some(Rejection { message: cause, .. }) = failures::refuse_len(&spec, body.len()) {
             return Err(CallError::NotSent { cause });
@@ -405,7 +445,7 @@ impl Transport {
             trace: ctx.trace.or_else(|| TraceContext::for_call(spec.class)),
         };
         let begun = self.calls.begin(to, spec.class, body.len());
-        match self.call_checked(to, spec, body, ctx).await {
+        match self.call_checked(to, spec, body, ctx, parts).await {
             Ok(response) => {
                 begun.answered(response.len());
                 if spec.class == Class::Control {

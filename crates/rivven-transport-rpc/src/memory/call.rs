@@ -21,6 +21,7 @@ use super::{
     hub::SharedHub,
     limits::{FRAME_OVERHEAD, IDLE_TIMEOUT, RECONNECT, max_frame},
     link::{Frame, Kind, SendResult},
+    parts::PartQueue,
     serve::send,
     transfer,
     usage::Usage,
@@ -28,7 +29,7 @@ use super::{
 use crate::{
     CallCtx, CallError, Caller, Class, LinkEstimate, LocalIdentity, MethodSpec, Network, PeerIdentity,
     PeerStatus, TransferPipe, TransferSpec,
-    call::{failures, limits::CallLimits},
+    call::{failures, limits::CallLimits, parts::PartReceiver},
     identity::Rights,
 };
 
@@ -133,6 +134,7 @@ impl MemoryTransport {
         method: MethodSpec,
         body: Bytes,
         ctx: CallCtx,
+        parts: Option<PartReceiver>,
     ) -> Result<Bytes, CallError> {
         let deadline = ctx.deadline;
         self.count(|usage| *usage.calls.entry(method.name).or_default() += 1);
@@ -143,8 +145,12 @@ impl MemoryTransport {
         // The connection may have been lost while the call waited for its permits.
         let peer = self.connect(to, deadline).await?;
         self.count(|usage| usage.connect(&self.endpoint, &peer, method.class));
-        let mut call = Call::start(self, &peer, method, body, ctx);
+        let parts = parts.map(|receiver| Arc::new(PartQueue::new(receiver)));
+        let mut call = Call::start(self, &peer, method, body, ctx, parts.as_ref());
         let result = call.wait(self, &peer, deadline).await;
+        if let Some(parts) = parts.filter(|_| result.is_ok()) {
+            parts.deliver_up_to(usize::MAX);
+        }
         // After a timeout, dropping the call cancels it at the peer.
         call.ended = !matches!(result, Err(CallError::Deadline));
         result
@@ -212,6 +218,7 @@ impl Call {
         method: MethodSpec,
         body: Bytes,
         ctx: CallCtx,
+        parts: Option<&Arc<PartQueue>>,
     ) -> Self {
         // The handler runs on the peer's task group, which uses this runtime if it has none yet.
         peer.tasks();
@@ -236,6 +243,7 @@ impl Call {
             endpoint: Arc::clone(&here.endpoint),
             abandoned: abandoned.clone(),
             waiter: waiter.clone(),
+            parts: parts.map(Arc::downgrade),
         };
         here.endpoint.tasks();
         send(
@@ -336,6 +344,17 @@ impl Network for MemoryTransport {
         body: Bytes,
         ctx: CallCtx,
     ) -> BoxFuture<'_, Result<Bytes, CallError>> {
+        self.call_with_parts(to, method, body, ctx, None)
+    }
+
+    fn call_with_parts(
+        &self,
+        to: NodeId,
+        method: MethodSpec,
+        body: Bytes,
+        ctx: CallCtx,
+        parts: Option<PartReceiver>,
+    ) -> BoxFuture<'_, Result<Bytes, CallError>> {
         async move {
             let _in_flight = self.endpoint.in_flight.token();
             if self.endpoint.closing.is_cancelled() {
@@ -348,7 +367,7 @@ impl Network for MemoryTransport {
             if to == self.node() {
                 self.call_self(method, body, ctx).await
             } else {
-                self.call_peer(to, method, body, ctx).await
+                self.call_peer(to, method, body, ctx, parts).await
             }
         }
         .boxed()

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, Mutex, OnceLock, Weak},
 };
 
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use tokio_util::{
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
-use super::limits::MAX_UNDER_WAY;
+use super::{limits::MAX_UNDER_WAY, parts::PartQueue};
 use crate::{
     Caller, LocalIdentity, MethodSpec, Rejection, Router, TaskGroup, identity::Role, stream::TransferPermits,
 };
@@ -61,6 +61,8 @@ pub(super) enum Delivery {
         answer: Answer,
         _served: TaskTrackerToken,
     },
+    /// Delivers the parts of a call up to this number, unless the call has ended.
+    Part(Weak<PartQueue>, usize),
     /// Cancels a handler.
     Cancel(CancellationToken),
 }
@@ -76,6 +78,8 @@ pub(super) struct Request {
     /// Cancelled when the caller no longer waits.
     pub(super) abandoned: CancellationToken,
     pub(super) waiter: Waiter,
+    /// `None` if the caller takes no parts.
+    pub(super) parts: Option<Weak<PartQueue>>,
 }
 
 /// Outcome of a call.

@@ -1,7 +1,11 @@
 //! Answering side of the in-process network: delivery of frames and execution of handlers.
 
-use std::{panic::AssertUnwindSafe, sync::Arc};
+use std::{
+    panic::AssertUnwindSafe,
+    sync::{Arc, Weak},
+};
 
+use bytes::Bytes;
 use futures_util::FutureExt;
 use rivven_types::{NodeId, internal::lock};
 use tokio::time::{Instant, timeout_at};
@@ -11,8 +15,17 @@ use super::{
     endpoint::{Answer, Delivery, Endpoint, QueueResult, Request},
     hub::SharedHub,
     link::{Frame, Kind, SendResult},
+    parts::PartQueue,
 };
-use crate::{call::failures, method::header::CallHeader, metrics::refused};
+use crate::{
+    MethodSpec,
+    call::{
+        failures,
+        parts::{MAX_UNSENT_PART_BYTES, PartSender, with_part_sender},
+    },
+    method::header::CallHeader,
+    metrics::refused,
+};
 
 /// Sends a frame to `to`; it may get lost.
 ///
@@ -64,6 +77,11 @@ fn deliver(network: &SharedHub, from: NodeId, to: &Arc<Endpoint>, delivery: Deli
     match delivery {
         Delivery::Request(request) => start(network, to, *request),
         Delivery::Response { to, answer, .. } => to.answer(answer),
+        Delivery::Part(queue, number) => {
+            if let Some(queue) = queue.upgrade() {
+                queue.deliver_up_to(number);
+            }
+        }
         Delivery::Cancel(abandoned) => abandoned.cancel(),
     }
 }
@@ -89,7 +107,18 @@ fn start(network: &SharedHub, endpoint: &Arc<Endpoint>, request: Request) {
     endpoint.tasks().spawn(async move {
         let work = async {
             let caller = request.caller.clone();
-            answering.router.begin(caller, header, request.body.clone()).await
+            let handling = answering.router.begin(caller, header, request.body.clone());
+            let Some(queue) = request.parts.clone() else {
+                return handling.await;
+            };
+            let sender = PartFrames {
+                network: Arc::clone(&network),
+                from: answering.identity.node,
+                to: Arc::clone(&request.endpoint),
+                method: request.method,
+                queue,
+            };
+            with_part_sender(Arc::new(sender), handling).await
         };
         let handled = timeout_at(request.caller.deadline, AssertUnwindSafe(work).catch_unwind());
         let handled = tokio::select! {
@@ -110,6 +139,36 @@ fn start(network: &SharedHub, endpoint: &Arc<Endpoint>, request: Request) {
         };
         respond(&network, &answering, &request, answer, served);
     });
+}
+
+/// Sends a frame for each part of a call.
+struct PartFrames {
+    network: SharedHub,
+    from: NodeId,
+    to: Arc<Endpoint>,
+    method: MethodSpec,
+    queue: Weak<PartQueue>,
+}
+
+impl PartSender for PartFrames {
+    fn room(&self) -> usize {
+        let queue = self.queue.upgrade();
+        queue.map_or(0, |queue| MAX_UNSENT_PART_BYTES.saturating_sub(queue.bytes()))
+    }
+
+    fn send(&self, part: Bytes) {
+        let Some(queue) = self.queue.upgrade() else {
+            return;
+        };
+        let frame = Frame {
+            kind: Kind::Response,
+            class: self.method.class,
+            method: self.method.id,
+            len: part.len(),
+        };
+        let delivery = Delivery::Part(Weak::clone(&self.queue), queue.push(part));
+        send(&self.network, self.from, &self.to, frame, delivery);
+    }
 }
 
 fn respond(

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use quinn::VarInt;
 use rivven_transport_rpc::{
     CallCtx, CallError, Class, MethodSpec, TaskGroup,
-    internal::{CallLimits, Load, Ticks, failures, max_frame},
+    internal::{CallLimits, Load, PartReceiver, Ticks, failures, max_frame},
 };
 use rivven_types::{NodeId, internal::lock};
 use tokio::{
@@ -129,6 +129,7 @@ impl CallStream {
         body: Bytes,
         ctx: CallCtx,
         served: Load,
+        parts: Option<&PartReceiver>,
     ) -> Result<Bytes, StreamCallError> {
         let permit = self
             .limits
@@ -140,10 +141,10 @@ impl CallStream {
         let remaining = ctx.remaining().as_millis();
         let kind = Kind::Request {
             deadline_ms: u32::try_from(remaining).unwrap_or(u32::MAX).max(1),
-            fields: self.fields(&method),
+            fields: self.fields(&method, parts.is_some()),
             trace: ctx.trace,
         };
-        let Some(entered) = self.enter(method, ctx.deadline) else {
+        let Some(entered) = self.enter(method, ctx.deadline, parts) else {
             return Err(StreamCallError::Gone(body));
         };
         if entered.alarm {
@@ -171,7 +172,7 @@ impl CallStream {
     }
 
     /// Fields of a call of `method` that the peer understands.
-    fn fields(&self, method: &MethodSpec) -> RequestFields {
+    fn fields(&self, method: &MethodSpec, takes_parts: bool) -> RequestFields {
         let name_hash = method.name_hash();
         match self.version >= PROGRAM_CALLS {
             true => RequestFields {
@@ -180,6 +181,7 @@ impl CallStream {
                 key: method.key,
                 depth: method.depth,
                 shape: method.shape,
+                takes_parts,
             },
             false => RequestFields {
                 name_hash,
@@ -189,12 +191,15 @@ impl CallStream {
     }
 
     /// Adds a call to the table of pending calls. `None` if the stream accepts no further calls.
-    fn enter(&self, method: MethodSpec, deadline: Instant) -> Option<Entered> {
+    fn enter(&self, method: MethodSpec, deadline: Instant, parts: Option<&PartReceiver>) -> Option<Entered> {
         let mut pending = lock(&self.pending);
         if self.retired.load(Ordering::SeqCst) {
             return None;
         }
         let entered = pending.enter(method.max_response, deadline)?;
+        if let Some(receiver) = parts {
+            *pending.parts(entered.call)? = Some(receiver.clone());
+        }
         self.active.fetch_add(1, Ordering::SeqCst);
         Some(entered)
     }
@@ -337,6 +342,11 @@ impl CallStream {
                         // The call has expired or was dropped.
                         None => decoder.skip(),
                     },
+                    Part::Body(head, body) if head.kind == Kind::Part => {
+                        if let Some(Some(receiver)) = pending.parts(head.call) {
+                            receiver.receive(body);
+                        }
+                    }
                     Part::Body(head, body) => wakers.extend(pending.end(head.call, answer(head, body))),
                 }
             }
@@ -349,7 +359,7 @@ impl CallStream {
 fn limit(pending: &mut Pending, head: Head) -> Result<Option<usize>, FrameError> {
     let max_response = pending.max_response(head.call);
     match head.kind {
-        Kind::Response => Ok(max_response),
+        Kind::Response | Kind::Part => Ok(max_response),
         Kind::Rejection => Ok(max_response.map(|_| MAX_REJECTION)),
         Kind::Lost => Ok(max_response.map(|_| 0)),
         Kind::Request { .. } | Kind::Cancel => Err(FrameError::Direction),
@@ -360,7 +370,7 @@ fn answer(head: Head, body: Bytes) -> Answer {
     match head.kind {
         Kind::Response => Answer::Response(body),
         Kind::Rejection => Answer::Rejected(failures::decode(&body)),
-        Kind::Lost | Kind::Request { .. } | Kind::Cancel => Answer::Lost,
+        Kind::Lost | Kind::Part | Kind::Request { .. } | Kind::Cancel => Answer::Lost,
     }
 }
 

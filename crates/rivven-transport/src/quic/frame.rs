@@ -48,9 +48,12 @@ const INNER: u8 = 0x10;
 /// Flag of a request, from protocol version 3 on: the checksum of the request's types follows the depth.
 const SHAPED: u8 = 0x20;
 
-const REQUEST_FLAGS: u8 = TRACED | NAMED | FOR_LEADER | KEYED | INNER | SHAPED;
+/// Flag of a request, from protocol version 3 on: the caller takes parts.
+const TAKES_PARTS: u8 = 0x40;
 
-/// Optional fields of a request. They are those of [`CallHeader`].
+const REQUEST_FLAGS: u8 = TRACED | NAMED | FOR_LEADER | KEYED | INNER | SHAPED | TAKES_PARTS;
+
+/// Optional fields of a request. Most are those of [`CallHeader`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RequestFields {
     pub(super) name_hash: Option<u32>,
@@ -58,6 +61,7 @@ pub(super) struct RequestFields {
     pub(super) key: Option<u32>,
     pub(super) depth: u8,
     pub(super) shape: Option<u32>,
+    pub(super) takes_parts: bool,
 }
 
 impl RequestFields {
@@ -67,7 +71,8 @@ impl RequestFields {
         let keyed = if self.key.is_some() { KEYED } else { 0 };
         let inner = if self.depth > 0 { INNER } else { 0 };
         let shaped = if self.shape.is_some() { SHAPED } else { 0 };
-        named | for_leader | keyed | inner | shaped
+        let takes_parts = if self.takes_parts { TAKES_PARTS } else { 0 };
+        named | for_leader | keyed | inner | shaped | takes_parts
     }
 
     fn encode(self, out: &mut BytesMut) {
@@ -100,6 +105,7 @@ impl RequestFields {
             key: (flags & KEYED != 0).then(|| bytes.get_u32()),
             depth: if flags & INNER != 0 { bytes.get_u8() } else { 0 },
             shape: (flags & SHAPED != 0).then(|| bytes.get_u32()),
+            takes_parts: flags & TAKES_PARTS != 0,
         };
         // The depth 0 is sent without its flag.
         match fields.flags() == flags & !TRACED {
@@ -128,6 +134,8 @@ pub(super) enum Kind {
     Cancel,
     /// The handler ended without an answer; it may have acted. Without a body.
     Lost,
+    /// Message of the handler before its answer, for a caller that takes parts.
+    Part,
 }
 
 impl Kind {
@@ -138,6 +146,7 @@ impl Kind {
             Self::Rejection => 2,
             Self::Cancel => 3,
             Self::Lost => 4,
+            Self::Part => 5,
         }
     }
 
@@ -147,7 +156,7 @@ impl Kind {
                 let traced = if trace.is_some() { TRACED } else { 0 };
                 fields.flags() | traced
             }
-            Self::Response | Self::Rejection | Self::Cancel | Self::Lost => 0,
+            Self::Response | Self::Rejection | Self::Cancel | Self::Lost | Self::Part => 0,
         }
     }
 }
@@ -209,11 +218,16 @@ impl Head {
         }
     }
 
+    /// Whether this is a request whose caller takes parts.
+    pub(super) const fn takes_parts(self) -> bool {
+        matches!(self.kind, Kind::Request { fields, .. } if fields.takes_parts)
+    }
+
     /// Length of the header in bytes.
     const fn head_len(self) -> usize {
         match self.kind {
             Kind::Request { .. } => Self::request_len(self.kind.flags()),
-            Kind::Response | Kind::Rejection | Kind::Cancel | Kind::Lost => PREFIX_LEN,
+            Kind::Response | Kind::Rejection | Kind::Cancel | Kind::Lost | Kind::Part => PREFIX_LEN,
         }
     }
 
@@ -262,9 +276,9 @@ impl Head {
         }
         let mut left = counted.checked_sub(COUNTED).ok_or(FrameError::TooShort)?;
         match (kind, flags) {
-            (0..=4, 0) => {}
+            (0..=5, 0) => {}
             (0, flags) if flags & !REQUEST_FLAGS == 0 => {}
-            (0..=4, flags) => return Err(FrameError::Flags(flags)),
+            (0..=5, flags) => return Err(FrameError::Flags(flags)),
             (kind, _) => return Err(FrameError::Kind(kind)),
         }
         let traced = flags & TRACED != 0;
@@ -286,7 +300,8 @@ impl Head {
             1 => Kind::Response,
             2 => Kind::Rejection,
             3 => Kind::Cancel,
-            _ => Kind::Lost,
+            4 => Kind::Lost,
+            _ => Kind::Part,
         };
         let head = Self {
             kind,

@@ -198,7 +198,7 @@ async fn exchange(connection: &Connection, method: MethodSpec, body: &[u8]) -> R
             Ok(rejection) => JoinCallError::Rejected(rejection),
             Err(_) => JoinCallError::Interrupted("its refusal cannot be read".into()),
         }),
-        Kind::Lost | Kind::Request { .. } | Kind::Cancel => {
+        Kind::Lost | Kind::Part | Kind::Request { .. } | Kind::Cancel => {
             Err(JoinCallError::Interrupted("it ended without an answer".into()))
         }
     }

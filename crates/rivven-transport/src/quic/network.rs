@@ -12,7 +12,7 @@ use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
     AddressAnswer, CallCtx, CallError, Caller, LinkEstimate, LinkFault, LocalIdentity, MethodSpec, Network,
     PathStats, PeerIdentity, PeerStatus, TlsServer, TransferPipe, TransferSpec,
-    internal::{AcceptTls as _, CallOrigin, failures, max_frame},
+    internal::{AcceptTls as _, CallOrigin, PartReceiver, failures, max_frame},
 };
 use rivven_types::{NodeId, PeerAddr, internal::lock};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -65,6 +65,7 @@ impl QuicNetwork {
         method: MethodSpec,
         mut body: Bytes,
         ctx: CallCtx,
+        parts: Option<PartReceiver>,
     ) -> Result<Bytes, CallError> {
         let peer = self.dialable(to)?;
         let purpose = purpose(method.class);
@@ -93,7 +94,13 @@ impl QuicNetwork {
             outbound.note_use();
             drop(outbound);
             match stream
-                .call(method, body, ctx, self.shared.router.program_load())
+                .call(
+                    method,
+                    body,
+                    ctx,
+                    self.shared.router.program_load(),
+                    parts.as_ref(),
+                )
                 .await
             {
                 Ok(response) => return Ok(response),
@@ -199,6 +206,17 @@ impl Network for QuicNetwork {
         body: Bytes,
         ctx: CallCtx,
     ) -> BoxFuture<'_, Result<Bytes, CallError>> {
+        self.call_with_parts(to, method, body, ctx, None)
+    }
+
+    fn call_with_parts(
+        &self,
+        to: NodeId,
+        method: MethodSpec,
+        body: Bytes,
+        ctx: CallCtx,
+        parts: Option<PartReceiver>,
+    ) -> BoxFuture<'_, Result<Bytes, CallError>> {
         async move {
             let _in_flight = self.shared.in_flight.token();
             if self.shared.is_closing() {
@@ -211,7 +229,7 @@ impl Network for QuicNetwork {
             if to == self.shared.local.node {
                 Box::pin(self.call_self(method, body, ctx)).await
             } else {
-                self.call_peer(to, method, body, ctx).await
+                self.call_peer(to, method, body, ctx, parts).await
             }
         }
         .boxed()

@@ -3,7 +3,7 @@
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
-use rivven_transport_rpc::Rejection;
+use rivven_transport_rpc::{Rejection, internal::PartReceiver};
 use tokio::time::Instant;
 
 /// Number of low bits of a call number that contain its slot in the table. The others count the uses of the slot,
@@ -47,6 +47,7 @@ enum State {
         max_response: usize,
         deadline: Instant,
         waker: Option<Waker>,
+        parts: Option<PartReceiver>,
     },
     Ended(Answer),
 }
@@ -79,6 +80,7 @@ impl Pending {
             max_response,
             deadline,
             waker: None,
+            parts: None,
         };
         let alone = self.waiting == 0;
         self.waiting += 1;
@@ -100,6 +102,14 @@ impl Pending {
     pub(super) fn max_response(&mut self, call: u64) -> Option<usize> {
         match self.slot(call)?.1.state {
             State::Waiting { max_response, .. } => Some(max_response),
+            State::Free | State::Ended(_) => None,
+        }
+    }
+
+    /// Receiver of the parts of a call, which has none at first. `None` if the call no longer waits.
+    pub(super) fn parts(&mut self, call: u64) -> Option<&mut Option<PartReceiver>> {
+        match &mut self.slot(call)?.1.state {
+            State::Waiting { parts, .. } => Some(parts),
             State::Free | State::Ended(_) => None,
         }
     }

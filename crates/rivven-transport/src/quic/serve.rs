@@ -1,10 +1,15 @@
 //! Call stream, answering side: one loop reads the requests of a class, polls their handlers, and writes the answers.
 
+mod parts;
+
 use std::{
     future::{pending, poll_fn},
     panic::resume_unwind,
     pin::pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -15,13 +20,14 @@ use quinn::{VarInt, WriteError};
 use rivven_transport_rpc::{
     Caller, Class, MAX_CALL_TIME, Method as _, PeerIdentity, Rejection, TaskGroup, TraceContext,
     admission::MemoryPermit,
-    internal::{CallHeader, failures, max_frame, runs_program},
+    internal::{CallHeader, failures, max_frame, runs_program, with_part_sender},
 };
 use rivven_types::codes;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{error, warn};
 
+use self::parts::PartFrames;
 use super::{
     carrier::{Connection, RecvStream, SendStream},
     class::priority,
@@ -114,7 +120,8 @@ impl ServedStream {
         send.set_priority(priority(self.class));
         let mut calls = Calls {
             handlers: Handlers::new(),
-            outbox: Outbox::new(send),
+            outbox: Arc::new(Outbox::new(send)),
+            unsent_part_bytes: Arc::default(),
             has_unsent: false,
             is_quiet: true,
         };
@@ -204,7 +211,7 @@ impl ServedStream {
                         decoder.skip();
                         calls.handlers.cancel(head.call);
                     }
-                    Kind::Response | Kind::Rejection | Kind::Lost => {
+                    Kind::Response | Kind::Rejection | Kind::Lost | Kind::Part => {
                         return Err(FrameError::Direction.into());
                     }
                 },
@@ -293,6 +300,13 @@ impl ServedStream {
         let mut handler = self.shared.router.begin(caller, head.call_header(), body).boxed();
         if self.shared.router.may_compute(head.method) {
             handler = on_own_task(handler, self.tasks.clone()).boxed();
+        } else if head.takes_parts() {
+            let sender = PartFrames {
+                request: head,
+                outbox: Arc::clone(&calls.outbox),
+                unsent_bytes: Arc::clone(&calls.unsent_part_bytes),
+            };
+            handler = with_part_sender(Arc::new(sender), handler).boxed();
         }
         if let Some(ended) = calls.handlers.start(head.call, deadline, handler, call) {
             calls.queue(frame_of(ended));
@@ -320,7 +334,8 @@ async fn on_own_task(mut handler: Handler, tasks: TaskGroup) -> Answer {
 /// Calls of a stream whose answers are not written yet.
 struct Calls {
     handlers: Handlers<Handler, Call>,
-    outbox: Outbox,
+    outbox: Arc<Outbox>,
+    unsent_part_bytes: Arc<AtomicUsize>,
     has_unsent: bool,
     /// Whether the last read had a single packet. Answers are then sent from this thread, instead of by the task of the
     /// connection.
@@ -342,13 +357,14 @@ impl Calls {
         self.handlers.poll(cx, |ended| {
             self.has_unsent |= self.outbox.push(frame_of(ended)).is_ok();
         });
-        if !self.has_unsent {
+        if !self.has_unsent && self.unsent_part_bytes.load(Ordering::Relaxed) == 0 {
             return Ok(());
         }
         let mut write = || self.outbox.poll_write(cx);
         let written = if self.is_quiet { send_now(write) } else { write() };
         if let Poll::Ready(written) = written {
             self.has_unsent = false;
+            self.unsent_part_bytes.store(0, Ordering::Relaxed);
             written?;
         }
         Ok(())

@@ -14,6 +14,7 @@ const NO_FIELDS: RequestFields = RequestFields {
     key: None,
     depth: 0,
     shape: None,
+    takes_parts: false,
 };
 
 fn head(kind: Kind, len: usize) -> Head {
@@ -73,6 +74,7 @@ fn golden_vector() {
             key: Some(10),
             depth: 11,
             shape: Some(12),
+            takes_parts: true,
         },
         trace: None,
     };
@@ -81,11 +83,12 @@ fn golden_vector() {
     check(
         for_leader,
         5,
-        &[&[0, 0, 0, 46, 0, 0x3e], &call[..], &leader, &chain].concat(),
+        &[&[0, 0, 0, 46, 0, 0x7e], &call[..], &leader, &chain].concat(),
     );
     check(Kind::Response, 5, &[&[0, 0, 0, 17, 1, 0], &call[..]].concat());
     check(Kind::Rejection, 5, &[&[0, 0, 0, 17, 2, 0], &call[..]].concat());
     check(Kind::Cancel, 0, &[&[0, 0, 0, 12, 3, 0], &call[..]].concat());
+    check(Kind::Part, 5, &[&[0, 0, 0, 17, 5, 0], &call[..]].concat());
     check(Kind::Lost, 0, &[&[0, 0, 0, 12, 4, 0], &call[..]].concat());
 }
 
@@ -103,8 +106,8 @@ fn invalid_frames_are_refused() {
         |bytes| bytes[3] = 40,
         FrameError::TooShort,
     );
-    check(Kind::Response, |bytes| bytes[4] = 5, FrameError::Kind(5));
-    check(request(None), |bytes| bytes[5] = 0x40, FrameError::Flags(0x40));
+    check(Kind::Response, |bytes| bytes[4] = 6, FrameError::Kind(6));
+    check(request(None), |bytes| bytes[5] = 0x80, FrameError::Flags(0x80));
     check(
         Kind::Response,
         |bytes| bytes[5] = TRACED,
@@ -177,6 +180,7 @@ fn a_complete_body_shares_the_received_chunk_and_a_split_one_is_joined() {
 fn fields() -> impl Strategy<Value = RequestFields> {
     let parts = any::<([Option<u32>; 3], Option<(u64, u32)>, Option<u8>)>();
     parts.prop_map(|([name_hash, key, shape], partition, depth)| RequestFields {
+        takes_parts: key.is_some(),
         name_hash,
         partition: partition.map(|(topic, number)| CalledPartition { topic, number }),
         key,
@@ -197,6 +201,7 @@ fn frame() -> impl Strategy<Value = (Head, Vec<u8>)> {
         Just(Kind::Rejection),
         Just(Kind::Cancel),
         Just(Kind::Lost),
+        Just(Kind::Part),
     ];
     let body = prop::collection::vec(any::<u8>(), 0..600);
     (kind, any::<u16>(), any::<u64>(), body).prop_map(|(kind, method, call, body)| {

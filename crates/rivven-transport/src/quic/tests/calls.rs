@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use rivven_transport_rpc::{
     MethodSpec, Outcome, TraceContext,
-    internal::{MAX_IN_FLIGHT, MAX_WAITING},
+    internal::{MAX_IN_FLIGHT, MAX_WAITING, PartReceiver, part_sender},
 };
 
 use super::*;
@@ -33,6 +33,39 @@ methods! {
     Core = 0x07ff, "core", Client, 16 => 16, bool => ();
     /// Waits, and then blocks its thread until the test releases it.
     Blocks = 0x8013, "blocks", Client, 16 => 16, () => ();
+}
+
+#[tokio::test]
+async fn parts_arrive_while_their_handler_waits_and_only_if_the_caller_takes_them() {
+    let ca = authority();
+    let [one, two] = [1, 2].map(|node| Node::start(identity(&ca, node)));
+    introduce(&one, &two);
+    let arrived = Arc::new(tokio::sync::Notify::new());
+    let awaited = Arc::clone(&arrived);
+    two.router.register::<Core, _, _>(move |_, has_sender| {
+        let awaited = Arc::clone(&awaited);
+        async move {
+            assert_eq!(part_sender().is_some(), has_sender);
+            if let Some(sender) = part_sender() {
+                let room = sender.room();
+                sender.send("first".into());
+                assert!(sender.room() < room);
+                awaited.notified().await;
+                assert_eq!(sender.room(), room);
+                sender.send("last".into());
+            }
+            Ok(())
+        }
+    });
+    let (sender, parts) = std::sync::mpsc::channel();
+    let receiver = PartReceiver::new(move |part| {
+        sender.send(part).unwrap();
+        arrived.notify_one();
+    });
+    let call = one.call_with_parts::<Core>(2, &true, ctx(30_000), receiver);
+    call.await.unwrap();
+    assert_eq!(parts.try_iter().collect::<Vec<_>>(), ["first", "last"]);
+    one.call::<Core>(2, &false, ctx(30_000)).await.unwrap();
 }
 
 #[tokio::test]
