@@ -21,9 +21,6 @@ enum Command {
     /// Node of the Raft benchmark.
     #[command(hide = true)]
     BenchRaftNode(bench::NodeArgs),
-    /// Process of the Raft benchmark's baseline.
-    #[command(hide = true)]
-    BenchRaftFloor(bench::FloorArgs),
     /// Node of the benchmark of rivven-log.
     #[command(hide = true)]
     BenchLogNode(bench::LogNodeArgs),
@@ -36,9 +33,9 @@ enum Command {
 enum Bench {
     /// Calls, bulk transfer and handshakes between two processes on loopback, against raw TCP and quinn.
     Rpc(bench::RpcArgs),
-    /// Three Raft nodes under external load, against three processes that only sync and send.
+    /// Three Raft nodes with a slow disk, with each kind of read, and after a kill.
     Raft(bench::RaftArgs),
-    /// Appends, reads and fail-over of rivven-log on three nodes, against NATS JetStream and three synced files.
+    /// rivven-log on three nodes with many partitions, much data or a full link.
     Log(bench::LogArgs),
     /// Backup and restore of records, against `consume` and `produce`.
     Backup(bench::backup::Args),
@@ -50,9 +47,9 @@ enum Bench {
     Group(bench::CommonArgs),
     /// Typed calls, entities and typed keys, against the calls and keys that they are built on.
     Programs(bench::programs::Args),
-    /// Cost of members, clients, watches, locks and partitions on rivven-node processes, against etcd.
+    /// Cost of members, clients, watches, leases and partitions on rivven-node processes, against etcd.
     Scale(Box<bench::ScaleArgs>),
-    /// The bank and the ledger of rivven-state, against our puts, hiqlite and a plain copy.
+    /// The ledger of rivven-state, against our puts, hiqlite and a plain copy.
     State(bench::StateArgs),
     /// The Raft log, against bare redb and plain append + fdatasync.
     Store(bench::StoreArgs),
@@ -77,7 +74,6 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
         Command::Bench(Bench::Swim(args)) => bench::swim(root, &args),
         Command::BenchPeer(args) => bench::peer(&args),
         Command::BenchRaftNode(args) => bench::raft_node(&args),
-        Command::BenchRaftFloor(args) => bench::raft_floor(&args),
         Command::BenchLogNode(args) => bench::log_node(&args),
         Command::Run(args) if bench::programs::node::is_this_process() => {
             bench::programs::node::main(&args).map(|()| true)

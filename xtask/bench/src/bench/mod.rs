@@ -33,7 +33,7 @@ use anyhow::{Context as _, Result};
 
 pub(crate) use log::{Args as LogArgs, NodeArgs as LogNodeArgs};
 pub(crate) use peer::PeerArgs;
-pub(crate) use raft::{Args as RaftArgs, FloorArgs, NodeArgs};
+pub(crate) use raft::{Args as RaftArgs, NodeArgs};
 pub(crate) use report::CommonArgs;
 pub(crate) use rpc::Args as RpcArgs;
 pub(crate) use scale::Args as ScaleArgs;
@@ -118,11 +118,6 @@ pub(crate) fn log_node(args: &LogNodeArgs) -> Result<bool> {
 /// Runs a node of the Raft benchmark.
 pub(crate) fn raft_node(args: &NodeArgs) -> Result<bool> {
     raft::node(args).map(|()| true)
-}
-
-/// Runs a process of the Raft benchmark's baseline.
-pub(crate) fn raft_floor(args: &FloorArgs) -> Result<bool> {
-    raft::floor(args).map(|()| true)
 }
 
 /// Measures in a build with the profile of shipped binaries. An unoptimised build of this program starts an optimised

@@ -111,23 +111,6 @@ impl Process {
     pub(super) fn cpu(&self) -> Option<Duration> {
         usage::cpu_ns_of(self.id).map(Duration::from_nanos)
     }
-
-    /// Resident memory, if the system reports it.
-    pub(super) fn memory(&self) -> Option<Memory> {
-        let id = self.id.to_string();
-        Some(Memory {
-            resident_kib: usage::status_of(&id, "VmRSS:")?,
-            program_kib: usage::status_of(&id, "RssFile:")?,
-        })
-    }
-}
-
-/// Resident memory of a process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Memory {
-    pub(super) resident_kib: u64,
-    /// Part that belongs to the program and its libraries, which processes share and the system can reclaim.
-    pub(super) program_kib: u64,
 }
 
 /// Absolute path of the `rivven-node` program that was `given`, or else of one that is built like this program.

@@ -1,4 +1,4 @@
-//! Systems that get the same load as the nodes, in the same run: the baseline, etcd and ZooKeeper.
+//! Systems that get the same load as the nodes, in the same run: openraft alone, etcd and ZooKeeper.
 
 use std::{
     collections::BTreeMap,
@@ -8,27 +8,22 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use bytes::Bytes;
-use rivven_transport::{ByteStream, TaskGroup};
+use rivven_transport::ByteStream;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 
 use super::tls::{self, PeerTls};
-use crate::bench::{
-    load::{self, LoadResults},
-    process::Process,
-    raft::writes::VALUE_BYTES,
-    tcp,
-};
+use crate::bench::process::Process;
 
 /// Time limit for the election of a leader after a start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::bench) enum System {
+    /// openraft alone, which speaks the protocol of the TCP reference.
     #[default]
     Floor,
     Etcd,
@@ -62,24 +57,8 @@ impl System {
 }
 
 impl Reference {
-    pub(in crate::bench) const fn name(&self) -> &'static str {
+    const fn name(&self) -> &'static str {
         self.system.name(self.tls.is_some())
-    }
-
-    /// Writes to the floor with `clients` concurrent clients.
-    pub(in crate::bench) async fn load(&self, clients: usize, duration: Duration) -> Result<LoadResults> {
-        let tasks = TaskGroup::current();
-        let client = tcp::Client::connect(self.leader().await?, &tasks).await?;
-        let before = self.cpu();
-        let loaded = load::run(clients, duration, move || {
-            client.clone().call(Bytes::from_static(&[7; VALUE_BYTES]))
-        });
-        // A connection that ends leaves its clients waiting.
-        let loaded = timeout(duration * 2 + START_TIMEOUT, loaded).await;
-        tasks.abort();
-        let loaded = loaded.with_context(|| format!("{} does not answer", self.name()))??;
-        let cpu = self.cpu().saturating_sub(before);
-        Ok(loaded.with_cost(u64::try_from(cpu.as_nanos())?, 0))
     }
 
     pub(in crate::bench) async fn connect(&self, member: SocketAddr) -> Result<Box<dyn ByteStream>> {
@@ -140,21 +119,6 @@ impl Reference {
             .chars()
             .take_while(|char| char.is_ascii_digit() || *char == '.')
             .collect())
-    }
-
-    /// CPU time of all processes.
-    fn cpu(&self) -> Duration {
-        self.processes.iter().filter_map(Process::cpu).sum()
-    }
-
-    /// Kills the processes, and waits for their end.
-    pub(in crate::bench) async fn stop(self) -> Result<()> {
-        // The leader of the baseline last started, and reports the end of a follower.
-        for mut process in self.processes.into_iter().rev() {
-            process.kill()?;
-            process.gone().await?;
-        }
-        Ok(())
     }
 }
 

@@ -18,7 +18,7 @@ use rivven_transport::{
 use tokio::time::{Instant, sleep};
 
 use super::node::{AskStats, Stats, TakeOver};
-use crate::bench::process::{Memory, Process};
+use crate::bench::process::Process;
 
 /// Number of nodes.
 pub(super) const NODES: NodeId = 3;
@@ -188,11 +188,6 @@ impl Group {
             usage.cpu += process.cpu().unwrap_or_default();
         }
         Ok(usage)
-    }
-
-    /// Highest memory usage of a node, if the system reports it.
-    pub(super) fn memory(&self) -> Option<Memory> {
-        self.nodes.values().filter_map(Process::memory).max()
     }
 
     /// Closes the client. The nodes are killed when their handles are dropped.

@@ -1,6 +1,5 @@
-//! `cargo xtask bench raft`: three Raft nodes under external load, beside a baseline without consensus.
+//! `cargo xtask bench raft`: three Raft nodes with a slow disk, with each kind of read, and after a kill.
 
-mod floor;
 mod group;
 pub(super) mod node;
 mod slow;
@@ -18,17 +17,13 @@ use rivven_transport::TaskGroup;
 use tokio::time::{Instant, sleep};
 use xtask_support::usage;
 
-pub(crate) use self::{
-    floor::{FloorArgs, main as floor},
-    node::{NodeArgs, main as node},
-};
+pub(crate) use self::node::{NodeArgs, main as node};
 use self::{
     group::{Group, Shape, Usage},
     writes::{Counter, VALUE_BYTES, key},
 };
 use super::{
-    load::{self, LoadResults, WARM_UP},
-    peers::reference::Reference,
+    load::{self, LoadResults},
     report::{CommonArgs, Report},
 };
 
@@ -49,21 +44,14 @@ pub(crate) struct Args {
     /// Directory for the files, on the disk to measure. Default: the directory for temporary files.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Numbers of concurrent clients, separated by commas. Default: 1, 16, 64, 256 and 1024.
-    #[arg(long, value_delimiter = ',', value_name = "N")]
-    clients: Vec<usize>,
     /// Number of worker threads per node.
     #[arg(long, default_value_t = 1)]
     threads: usize,
-    /// Skip the baseline.
-    #[arg(long)]
-    no_floor: bool,
 }
 
 /// Part of the measurements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Part {
-    Puts,
     SlowDisk,
     Reads,
     FailOver,
@@ -74,28 +62,24 @@ struct Effort {
     load: Duration,
     reads: Duration,
     kills: u32,
-    clients: &'static [usize],
 }
 
 const QUICK: Effort = Effort {
     load: Duration::from_millis(800),
     reads: Duration::from_millis(400),
     kills: 2,
-    clients: &[1, 64, 256],
 };
 
 const FULL: Effort = Effort {
     load: Duration::from_secs(3),
     reads: Duration::from_secs(2),
     kills: 20,
-    clients: &[1, 16, 64, 256, 1024],
 };
 
 struct Bench {
     dir: tempfile::TempDir,
     shape: Shape,
     effort: Effort,
-    clients: Vec<usize>,
     group: Group,
     report: Report,
 }
@@ -119,31 +103,14 @@ pub(crate) async fn main(args: &Args) -> Result<()> {
         slow: None,
     };
     let group = Group::start(dir.path(), shape).await?;
-    let clients = if args.clients.is_empty() {
-        effort.clients.to_vec()
-    } else {
-        args.clients.clone()
-    };
     let mut bench = Bench {
         dir,
         shape,
         effort,
-        clients,
         group,
         report: Report::new("raft"),
     };
     let wanted = |part| args.only.is_none_or(|only| only == part);
-    if wanted(Part::Puts) {
-        let mut references = Vec::new();
-        if !args.no_floor {
-            println!("floor: three processes over plain TCP, group commit to a plain file, no consensus");
-            references.push(floor::start(bench.dir.path()).await?);
-        }
-        bench.puts(&references).await?;
-        for reference in references {
-            reference.stop().await?;
-        }
-    }
     if wanted(Part::SlowDisk) {
         bench.slow_disk().await?;
     }
@@ -163,74 +130,26 @@ fn put(n: u64) -> KvCommand {
     KvCommand::put(key(n), vec![7; VALUE_BYTES])
 }
 
-/// Results of the references under the same load.
-type Beside = [(&'static str, LoadResults)];
-
-/// Selects one result of a load.
-type Figure = fn(&LoadResults) -> f64;
-
 impl Bench {
-    async fn puts(&mut self, references: &[Reference]) -> Result<()> {
-        self.memory("before the puts");
-        for clients in self.clients.clone() {
-            let load = put_load(&self.group, clients, self.effort.load).await?;
-            let mut beside = Vec::new();
-            for reference in references {
-                beside.push((reference.name(), reference.load(clients, self.effort.load).await?));
-            }
-            let case = format!("put {VALUE_BYTES} B, {clients} clients");
-            self.loaded(&case, &load, &beside);
-        }
-        self.memory("after the puts");
-        Ok(())
-    }
-
-    fn memory(&mut self, case: &str) {
-        let Some(memory) = self.group.memory() else { return };
-        let mib = |kib: u64| (kib as f64 / 1024.0, "MiB");
-        self.report.add(case, "memory", mib(memory.resident_kib), &[]);
-        self.report
-            .add(case, "memory, program", mib(memory.program_kib), &[]);
-    }
-
-    fn loaded(&mut self, case: &str, load: &Load, beside: &Beside) {
-        self.rates(case, &load.shown, beside);
-        self.cost(case, load, beside);
+    /// Reports a load of writes, and what the three nodes used for each, including the warm-up.
+    fn loaded(&mut self, case: &str, load: &Load) {
+        self.rates(case, &load.shown);
+        let requests = load.shown.requests().max(1.0);
+        let cpu = load.after.cpu.saturating_sub(load.before.cpu).as_secs_f64() * 1e6 / requests;
+        let syncs = load.after.syncs.saturating_sub(load.before.syncs);
+        let syncs = f64::from(u32::try_from(syncs).unwrap_or(u32::MAX));
+        self.report.add(case, "cpu", (cpu, "us"), &[]);
+        self.report.add(case, "fsyncs", (syncs / requests, "each"), &[]);
         if load.failed > 0 {
             self.report
                 .add(case, "failed", (f64::from(load.failed), "calls"), &[]);
         }
     }
 
-    fn rates(&mut self, case: &str, shown: &LoadResults, beside: &Beside) {
-        let beside = |figure: Figure| {
-            let figures = beside.iter().map(|(name, results)| (*name, figure(results)));
-            figures.collect::<Vec<_>>()
-        };
-        let figures: [(&'static str, &'static str, Figure); 3] = [
-            ("rate", "1/s", LoadResults::per_second),
-            ("p50", "us", |shown| shown.percentile_us(50)),
-            ("p99", "us", |shown| shown.percentile_us(99)),
-        ];
-        for (metric, unit, figure) in figures {
-            self.report
-                .add(case, metric, (figure(shown), unit), &beside(figure));
-        }
-    }
-
-    /// Reports the resources that the three nodes used per request, including the warm-up.
-    fn cost(&mut self, case: &str, load: &Load, beside: &Beside) {
-        let whole = self.effort.load + self.effort.load / WARM_UP;
-        let requests = (load.shown.per_second() * whole.as_secs_f64()).max(1.0);
-        let cpu = load.after.cpu.saturating_sub(load.before.cpu).as_secs_f64() * 1e6 / requests;
-        let syncs = load.after.syncs.saturating_sub(load.before.syncs);
-        let syncs = f64::from(u32::try_from(syncs).unwrap_or(u32::MAX));
-        let costs = beside
-            .iter()
-            .filter_map(|(name, results)| Some((*name, results.cost_per_request()?.0)));
-        self.report
-            .add(case, "cpu", (cpu, "us"), &costs.collect::<Vec<_>>());
-        self.report.add(case, "fsyncs", (syncs / requests, "each"), &[]);
+    fn rates(&mut self, case: &str, shown: &LoadResults) {
+        self.report.add(case, "rate", (shown.per_second(), "1/s"), &[]);
+        self.report.add(case, "p50", (shown.percentile_us(50), "us"), &[]);
+        self.report.add(case, "p99", (shown.percentile_us(99), "us"), &[]);
     }
 
     /// Measures reads on a separate group: lease reads are enabled for a whole group, and would delay its failover.
@@ -259,7 +178,7 @@ impl Bench {
                     }
                 })
                 .await?;
-                self.rates(&format!("{name} read, {clients} clients"), &shown, &[]);
+                self.rates(&format!("{name} read, {clients} clients"), &shown);
             }
         }
         group.stop().await;

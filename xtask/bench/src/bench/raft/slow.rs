@@ -43,7 +43,7 @@ impl Bench {
             for clients in CLIENTS {
                 let case = format!("put {VALUE_BYTES} B, {clients} clients, {whose} disk slow");
                 let load = put_load(&group, clients, self.effort.load).await?;
-                self.loaded(&case, &load, &[]);
+                self.loaded(&case, &load);
             }
         }
         group.stop().await;

@@ -26,7 +26,7 @@ use xtask_support::{program, usage};
 
 use self::{
     events::{Scene, Summary},
-    requests::{Comparison, Pace, Requests, Shape},
+    requests::{Comparison, Pace, Shape},
     trial::{Build, Figures, Setup, Trial, report_beside},
 };
 use super::{
@@ -61,7 +61,7 @@ pub(crate) struct Args {
     /// Path of the `rivven-node` program. Default: build it.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Another `rivven-node` program, which gets the same puts, reads and events. Other rows leave it out.
+    /// Another `rivven-node` program, which gets the same puts and events. Other rows leave it out.
     #[arg(long, value_name = "FILE")]
     beside: Option<PathBuf>,
     /// Another `xtask` program, which runs the clients of the events of `--beside`, and its nodes with a state.
@@ -77,7 +77,7 @@ pub(crate) struct Args {
     /// Also give the puts to openraft alone, without TLS, store or state machine, which is built first.
     #[arg(long)]
     openraft: bool,
-    /// Number of events, or of measurements of puts and reads, whose median counts. With 1, nothing is warmed. Default: 3.
+    /// Number of events, or of measurements of puts, whose median counts. With 1, nothing is warmed. Default: 3.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=99))]
     rounds: Option<u32>,
     /// Duration of each measurement under load. The bytes written need 60, to include snapshots. Default: 2.
@@ -132,14 +132,6 @@ enum Row {
     Puts,
     /// Puts of N clients with a connection each.
     Connections,
-    /// The same over HTTP.
-    Http,
-    /// Linearizable reads of N clients.
-    Reads,
-    /// Local reads of N clients.
-    LocalReads,
-    /// Nine local reads to one put, of N clients.
-    Mix,
     /// Latency of N puts per second.
     Paced,
     /// Three times as many puts as are served, over N connections.
@@ -175,9 +167,8 @@ impl Row {
             Self::LeaderChange => (160, &[1_600, 16_000], "partitions"),
             Self::FailOver => (100, &[100_000, 1_000_000], "partitions"),
             Self::Wan => (4, &[16, 64, 160], "writers"),
-            Self::Puts | Self::Reads => (16, &[1, 64, 256], "clients"),
+            Self::Puts => (16, &[1, 64, 256], "clients"),
             Self::Connections => (16, &[256, 2_000], "clients"),
-            Self::Http | Self::LocalReads | Self::Mix => (16, &[64], "clients"),
             Self::Paced => (200, &[2_000], "per second"),
             Self::Overload => (4, &[256], "clients"),
             Self::Delete | Self::DeleteScattered => (1_000, &[100_000, 1_000_000], "keys"),
@@ -202,21 +193,16 @@ impl Row {
         })
     }
 
-    /// Load of a row of puts and reads.
+    /// Load of a row of puts.
     const fn shape(self, size: u32) -> Option<Shape> {
-        let (requests, clients, is_shared, pace) = match self {
-            Self::Puts => (Requests::Puts, size, true, Pace::OneEach),
-            Self::Connections => (Requests::Puts, size, false, Pace::OneEach),
-            Self::Http => (Requests::HttpPuts, size, false, Pace::OneEach),
-            Self::Reads => (Requests::Reads, size, true, Pace::OneEach),
-            Self::LocalReads => (Requests::LocalReads, size, true, Pace::OneEach),
-            Self::Mix => (Requests::Mix(9), size, true, Pace::OneEach),
-            Self::Paced => (Requests::Puts, PACED_CLIENTS, false, Pace::PerSecond(size)),
-            Self::Overload => (Requests::Puts, size, false, Pace::Overload),
+        let (clients, is_shared, pace) = match self {
+            Self::Puts => (size, true, Pace::OneEach),
+            Self::Connections => (size, false, Pace::OneEach),
+            Self::Paced => (PACED_CLIENTS, false, Pace::PerSecond(size)),
+            Self::Overload => (size, false, Pace::Overload),
             _ => return None,
         };
         Some(Shape {
-            requests,
             clients,
             is_shared,
             pace,
@@ -344,7 +330,7 @@ fn setup(args: &Args, binary: PathBuf, openraft: Option<PathBuf>) -> Result<Setu
 struct Bench {
     setup: Setup,
     peers: Vec<Installed>,
-    /// Systems that run from one row of puts and reads to the next.
+    /// Systems that run from one row of puts to the next.
     comparison: Option<Comparison>,
     report: Report,
     /// Number of failed trials of the nodes.
@@ -375,7 +361,7 @@ impl Bench {
         }
     }
 
-    /// Reports puts or reads. After a failure, the next row gets new processes.
+    /// Reports puts. After a failure, the next row gets new processes.
     async fn in_turn(&mut self, shape: Shape, case: &str) -> Result<()> {
         let measured = async {
             let comparison = match self.comparison.take() {

@@ -1,4 +1,4 @@
-//! Rows of puts and reads. All systems run throughout, are warmed first, and take turns.
+//! Rows of puts. All systems run throughout, are warmed first, and take turns.
 
 mod session;
 mod shape;
@@ -20,7 +20,7 @@ use crate::bench::{
     report::Report,
 };
 
-pub(super) use self::shape::{Pace, Requests, Shape};
+pub(super) use self::shape::{Pace, Shape};
 
 /// Gain over the best rate so far from which a system counts as still warming up.
 const GAIN: f64 = 1.03;
@@ -136,7 +136,7 @@ impl Comparison {
 }
 
 impl Entrant {
-    /// Writes every key, and then mixes puts and reads until the rate has stopped rising.
+    /// Writes every key, and goes on until the rate has stopped rising.
     async fn warm(&self, setup: &Setup) -> Result<()> {
         let sessions = Sessions::open(&self.servers, Shape::WARM_UP, setup.connections).await?;
         sessions.write_all_keys().await?;
@@ -172,7 +172,7 @@ impl Entrant {
         let pids = self.servers.pids();
         let leader = self.servers.leader().await?;
         let sessions = Sessions::open(&self.servers, shape, setup.connections).await?;
-        let request = || sessions.requests(shape.requests, None);
+        let request = || sessions.puts(None);
         let peak = || closed_loop(&sessions, shape, setup.load);
         match shape.pace {
             Pace::OneEach => {
@@ -203,7 +203,7 @@ impl Entrant {
 }
 
 async fn closed_loop(sessions: &Sessions, shape: Shape, duration: Duration) -> Result<LoadResults> {
-    let clients = (0..shape.clients).map(|client| sessions.requests(shape.requests, Some(client)));
+    let clients = (0..shape.clients).map(|client| sessions.puts(Some(client)));
     load::run_each(clients.collect(), duration).await
 }
 

@@ -1,4 +1,4 @@
-//! `cargo xtask bench state`: the bank and the ledger of `rivven-state`, against our own puts, hiqlite and a plain copy.
+//! `cargo xtask bench state`: the ledger of `rivven-state`, against our own puts, hiqlite and a plain copy.
 
 mod cluster;
 mod hiqlite;
@@ -8,14 +8,14 @@ use std::{path::Path, time::Duration};
 
 use anyhow::Result;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use rivven_cluster::{Client, Consistency};
+use rivven_cluster::Client;
 use rivven_state::prelude::*;
 use xtask_scenarios::cluster_test::state_releases::MINT;
 use xtask_support::usage;
 
 use self::cluster::{LIMIT, start};
 use super::{
-    accounts::{Bank, Ledger, transfer},
+    accounts::{Ledger, transfer},
     burst::Bursts,
     load::{self, median},
     report::{CommonArgs, Report},
@@ -97,7 +97,7 @@ async fn bursts(report: &mut Report, bursts: Bursts) -> Result<()> {
 async fn commands(report: &mut Report, peer: Option<&Path>, rounds: usize, duration: Duration) -> Result<()> {
     let (mut harness, client) = start(3).await?;
     for clients in CLIENTS {
-        let mut rates: [Vec<f64>; 7] = Default::default();
+        let mut rates: [Vec<f64>; 4] = Default::default();
         for _ in 0..rounds {
             let ours = measure(&client, clients, duration).await?;
             let theirs = match peer {
@@ -109,61 +109,35 @@ async fn commands(report: &mut Report, peer: Option<&Path>, rounds: usize, durat
                 .zip(ours.into_iter().chain(theirs))
                 .for_each(|(all, rate)| all.push(rate));
         }
-        let [puts, bank, ledger, gets, queries, synced, unsynced] = rates.map(median);
+        let [puts, ledger, synced, unsynced] = rates.map(median);
         let of_disk = [
             ("puts", puts),
             ("hiqlite synced", synced),
             ("hiqlite unsynced", unsynced),
         ];
         report.add(
-            format!("bank, {clients} clients"),
-            "commands",
-            (bank, "1/s"),
-            &[("puts", puts)],
-        );
-        report.add(
             format!("ledger, {clients} clients"),
             "commands",
             (ledger, "1/s"),
             &of_disk,
-        );
-        report.add(
-            format!("bank, {clients} clients"),
-            "queries",
-            (queries, "1/s"),
-            &[("gets", gets)],
         );
     }
     client.shutdown().await;
     harness.stop_all().await
 }
 
-/// Rates of puts, of commands to the bank and to the ledger, and of linearizable gets and queries.
-async fn measure(client: &Client, clients: usize, duration: Duration) -> Result<[f64; 5]> {
+/// Rates of puts, and of commands to the ledger.
+async fn measure(client: &Client, clients: usize, duration: Duration) -> Result<[f64; 2]> {
     let kv = client.kv();
-    let bank = client.state::<Bank>("bank")?;
-    let ledger = client.state::<Ledger>("ledger")?;
-    let mut rates = [0.0; 5];
-    for (kind, rate) in rates.iter_mut().enumerate() {
+    let puts = load::run(clients, duration, move || {
         let kv = kv.clone();
-        let bank = bank.clone();
+        Box::pin(async move { Ok(kv.put("balance/ann", "mint 100").await.map(drop)?) })
+    });
+    let puts = puts.await?;
+    let ledger = client.state::<Ledger>("ledger")?;
+    let commands = load::run(clients, duration, move || {
         let ledger = ledger.clone();
-        let request = move || {
-            let kv = kv.clone();
-            let bank = bank.clone();
-            let ledger = ledger.clone();
-            Box::pin(async move {
-                match kind {
-                    0 => drop(kv.put("balance/ann", "mint 100").await?),
-                    1 => drop(bank.propose((MINT.into(), "ann".into(), 100)).await?),
-                    2 => drop(ledger.propose(transfer(MINT, "ann", 100)).await?),
-                    3 => drop(kv.get("balance/ann", Consistency::Linearizable).await?),
-                    _ => drop(bank.query(Linearizable, "ann".into()).await?),
-                }
-                Ok(())
-            })
-        };
-        *rate = load::run(clients, duration, request).await?.per_second();
-    }
-    Ok(rates)
+        Box::pin(async move { Ok(ledger.propose(transfer(MINT, "ann", 100)).await.map(drop)?) })
+    });
+    Ok([puts.per_second(), commands.await?.per_second()])
 }

@@ -1,15 +1,13 @@
-//! Connections that put and read keys, with the same requests to every system.
+//! Connections that put keys, with the same requests to every system.
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
-use rivven_cluster::{Client, Consistency};
-use rivven_node::client::AdminClient;
+use rivven_cluster::Client;
 use rivven_transport::TaskGroup;
-use tokio::sync::Mutex;
 
-use super::{Requests, Shape};
+use super::Shape;
 use crate::bench::{
     peers::{etcd, reference::System, zookeeper},
     raft::writes::{Counter, KEYS, key},
@@ -25,7 +23,6 @@ const BUSY_CLIENTS: usize = 16;
 
 enum Session {
     Nodes(Box<Client>),
-    Http(Box<Mutex<AdminClient>>),
     Floor(tcp::Client),
     Etcd(etcd::Client),
     ZooKeeper(zookeeper::Client),
@@ -52,7 +49,7 @@ impl Sessions {
         let tasks = TaskGroup::current();
         let leader = servers.leader().await?;
         let opened = stream::iter((0..shape.clients).take(limit)).map(async |number| {
-            let session = Session::open(servers, (shape.requests, number), leader, &tasks).await?;
+            let session = Session::open(servers, number, leader, &tasks).await?;
             session.put(&key(0)).await.map(|()| session)
         });
         let all: Vec<_> = opened.buffered(BUSY_CLIENTS).try_collect().await?;
@@ -62,15 +59,14 @@ impl Sessions {
     }
 
     pub(super) async fn write_all_keys(&self) -> Result<()> {
-        let put = self.requests(Requests::Puts, None);
+        let put = self.puts(None);
         let puts = stream::iter(0..KEYS).map(|_| put());
         puts.buffer_unordered(BUSY_CLIENTS * 4).try_collect().await
     }
 
-    /// Source of requests, each for the next key. They use the connection of `client`, or else each in turn.
-    pub(super) fn requests(
+    /// Source of puts, each for the next key. They use the connection of `client`, or else each in turn.
+    pub(super) fn puts(
         &self,
-        kind: Requests,
         client: Option<u32>,
     ) -> impl Fn() -> BoxFuture<'static, Result<()>> + Clone + Send + use<> {
         let all = Arc::clone(&self.all);
@@ -82,15 +78,7 @@ impl Sessions {
                 let session = all
                     .get(usize::try_from(client.map_or(n, u64::from))? % all.len())
                     .context("no connection")?;
-                match kind {
-                    Requests::Reads => session.get(&key(n), Consistency::Linearizable).await,
-                    // Scattered, so that all connections carry puts.
-                    Requests::Mix(reads) if (n.wrapping_mul(0x9e37_79b9) >> 16).is_multiple_of(reads + 1) => {
-                        session.put(&key(n)).await
-                    }
-                    Requests::LocalReads | Requests::Mix(_) => session.get(&key(n), Consistency::Stale).await,
-                    Requests::Puts | Requests::HttpPuts => session.put(&key(n)).await,
-                }
+                session.put(&key(n)).await
             }
             .boxed()
         }
@@ -98,25 +86,15 @@ impl Sessions {
 }
 
 impl Session {
-    async fn open(
-        servers: &Servers,
-        (kind, number): (Requests, u32),
-        leader: u64,
-        tasks: &TaskGroup,
-    ) -> Result<Self> {
+    async fn open(servers: &Servers, number: u32, leader: u64, tasks: &TaskGroup) -> Result<Self> {
         let reference = match servers {
-            Servers::Nodes(nodes) if kind == Requests::HttpPuts => {
-                return Ok(Self::Http(Box::new(nodes.harness.node(leader)?.client().into())));
-            }
             Servers::Nodes(nodes) => {
                 let client = nodes.connect(number / CLIENTS_PER_CERTIFICATE).await?;
                 return Ok(Self::Nodes(Box::new(client)));
             }
             Servers::Peer { reference, .. } => reference,
         };
-        let is_spread = matches!(kind, Requests::LocalReads | Requests::Mix(_));
-        let member = leader + if is_spread { number.into() } else { 0 };
-        let member = reference.members.iter().cycle().nth(member.try_into()?);
+        let member = reference.members.get(usize::try_from(leader)?);
         let member = *member.context("there is no member")?;
         Ok(match reference.system {
             System::ZooKeeper => {
@@ -130,25 +108,9 @@ impl Session {
     async fn put(&self, key: &str) -> Result<()> {
         match self {
             Self::Nodes(client) => Ok(client.kv().put(key, VALUE).await.map(drop)?),
-            Self::Http(client) => Ok(client.lock().await.put(key, VALUE).await.map(drop)?),
             Self::Floor(client) => client.clone().call(VALUE).await,
             Self::Etcd(client) => client.clone().put(key, &VALUE).await,
             Self::ZooKeeper(client) => client.put(key, &VALUE).await,
-        }
-    }
-
-    async fn get(&self, key: &str, consistency: Consistency) -> Result<()> {
-        match self {
-            Self::Nodes(client) => {
-                ensure!(
-                    client.kv().get(key, consistency).await?.is_some(),
-                    "{key} is missing"
-                );
-                Ok(())
-            }
-            Self::Http(_) | Self::Floor(_) => anyhow::bail!("no row reads over HTTP, or from a floor"),
-            Self::Etcd(client) => client.clone().get(key, consistency == Consistency::Stale).await,
-            Self::ZooKeeper(client) => client.get(key).await,
         }
     }
 }

@@ -1,20 +1,6 @@
-//! [`Shape`]: the requests, connections and pace of a load.
+//! [`Shape`]: the connections and pace of a load of puts.
 
 use crate::bench::peers::reference::System;
-
-/// Kind of the requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::bench::scale) enum Requests {
-    Puts,
-    /// Puts, which the nodes get over HTTP.
-    HttpPuts,
-    /// Linearizable reads.
-    Reads,
-    /// Reads of the state that a member has. The connections to a peer go to all its members.
-    LocalReads,
-    /// One put, and then this number of local reads.
-    Mix(u64),
-}
 
 /// Times at which requests begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +16,6 @@ pub(in crate::bench::scale) enum Pace {
 /// Load of one size of a row.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::bench::scale) struct Shape {
-    pub(in crate::bench::scale) requests: Requests,
     pub(in crate::bench::scale) clients: u32,
     /// Whether the clients share a few connections, instead of having one each.
     pub(in crate::bench::scale) is_shared: bool,
@@ -39,18 +24,13 @@ pub(in crate::bench::scale) struct Shape {
 
 impl Shape {
     pub(super) const WARM_UP: Self = Self {
-        requests: Requests::Mix(1),
         clients: 64,
         is_shared: true,
         pace: Pace::OneEach,
     };
 
-    /// ZooKeeper has no linearizable read: `sync` asks no quorum. A floor takes only puts, and has no limits.
+    /// A floor has no limits, so it gets only the loads that wait for their answers.
     pub(super) fn applies_to(self, system: Option<System>) -> bool {
-        match system {
-            Some(System::ZooKeeper) => self.requests != Requests::Reads,
-            Some(System::Floor) => (self.requests, self.pace) == (Requests::Puts, Pace::OneEach),
-            Some(System::Etcd) | None => true,
-        }
+        system != Some(System::Floor) || self.pace == Pace::OneEach
     }
 }
