@@ -5,6 +5,7 @@ mod sick;
 mod spread;
 mod watch;
 mod watch_cost;
+mod watch_push;
 
 use std::{assert_matches, collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -1,19 +1,19 @@
 //! Handler of the call that carries all key watches of a client.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use rivven_kv::{KvAnswer, Refusal};
 use rivven_raft_client::{
     machine::not_allowed,
     watch::wire::{PollPosition, WatchAnswer, WatchPoll, WatchResults},
 };
-use rivven_transport_rpc::{Caller, Rejection, identity::Rights};
+use rivven_transport_rpc::{Caller, Rejection, identity::Rights, internal::part_sender};
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::observer::Observer;
 use crate::{
-    node::Inner,
+    node::{Inner, clients::load::ClientLoads},
     runtime::scope::entropy,
     service::reject::{malformed, stopped},
     state::{applied::Shared, readers::session::Session},
@@ -26,7 +26,7 @@ const SPREAD_FROM: usize = 64;
 /// Longest time since the last answer of a member that gets sessions.
 const MAX_SILENCE: Duration = Duration::from_secs(2);
 
-/// Adds and ends watches, and answers once some have changes.
+/// Adds and ends watches, and pushes their changes. Answers when its time is over, or with changes that cannot be pushed.
 pub(super) async fn poll(
     node: Arc<Inner>,
     caller: Caller,
@@ -55,6 +55,10 @@ pub(super) async fn poll(
     let mut call = Call {
         shared: &shared,
         session: &session,
+        number,
+        loads: &loads,
+        rights,
+        bytes: 0,
         continues: false,
     };
     let wait = Duration::from_millis(poll.wait_ms.into()).min(WatchPoll::MAX_WAIT);
@@ -71,15 +75,12 @@ pub(super) async fn poll(
     let source = Arc::clone(&node.source);
     let cut_off = Arc::clone(&node.cut_off);
     drop(node);
-    let (mut answer, bytes) = tokio::select! {
+    let mut answer = tokio::select! {
         biased;
         () = source.until_stopped() => return Err(stopped("it has stopped")),
-        results = results(&shared, &session, number, until) => results,
+        results = call.results(until) => results,
         cause = cut_off.suspect() => return Ok(WatchAnswer::Failed(cause)),
     };
-    if let Some(client) = rights.sender() {
-        loads.charge(&client.name, bytes, limits.requests_per_second);
-    }
     answer.results.extend(refused);
     call.continues = !session.is_empty() || *session.turn.borrow() != number;
     Ok(WatchAnswer::Results(answer))
@@ -89,11 +90,63 @@ pub(super) async fn poll(
 struct Call<'a> {
     shared: &'a Shared,
     session: &'a Session,
+    number: u64,
+    loads: &'a ClientLoads,
+    rights: &'a Rights,
+    /// Size of the changes that the call has sent. They count towards the client's rate, however the call ends.
+    bytes: usize,
     continues: bool,
+}
+
+impl Call<'_> {
+    /// Pushes changes and waits for results, until `until` or until a later call takes over.
+    async fn results(&mut self, until: Instant) -> WatchResults {
+        let session = self.session;
+        let number = self.number;
+        let parts = part_sender();
+        let mut turn = session.turn.subscribe();
+        let mut end = pin!(sleep_until(until));
+        loop {
+            let raised = session.signal.raised.notified();
+            let now = Instant::now();
+            let mut part = Vec::new();
+            let is_work_left = parts
+                .as_ref()
+                .is_none_or(|parts| session.push(number, &mut part, parts.room()));
+            if let Some(parts) = parts.as_ref().filter(|_| !part.is_empty()) {
+                self.bytes += part.len();
+                parts.send(part.into());
+                if now + WatchPoll::BUSY_WAIT < end.deadline() {
+                    end.as_mut().reset(now + WatchPoll::BUSY_WAIT);
+                }
+            }
+            let is_over = now >= end.deadline() || *turn.borrow_and_update() != number;
+            if is_work_left || is_over {
+                let collect = self
+                    .shared
+                    .read_erased(|machine| Some(session.collect(number, machine.queried_store()?)));
+                let (answer, bytes) = collect.await.0.unwrap_or_default();
+                self.bytes += bytes;
+                if is_over || !answer.results.is_empty() {
+                    return answer;
+                }
+            }
+            tokio::select! {
+                biased;
+                () = raised => {}
+                _ = turn.changed() => {}
+                () = &mut end => {}
+            }
+        }
+    }
 }
 
 impl Drop for Call<'_> {
     fn drop(&mut self) {
+        if let Some(client) = self.rights.sender() {
+            let per_second = self.shared.numbers().client_limits.requests_per_second;
+            self.loads.charge(&client.name, self.bytes, per_second);
+        }
         if !self.continues {
             self.shared.readers.sessions.close(self.session);
         }
@@ -187,23 +240,4 @@ async fn update(
         Some(refused.collect())
     });
     read.await.0
-}
-
-/// Waits for results until `until`, or until a later call takes over.
-async fn results(shared: &Shared, session: &Session, number: u64, until: Instant) -> (WatchResults, usize) {
-    let mut turn = session.turn.subscribe();
-    loop {
-        let raised = session.signal.raised.notified();
-        let collect = shared.read_erased(|machine| Some(session.collect(number, machine.queried_store()?)));
-        let (answer, bytes) = collect.await.0.unwrap_or_default();
-        if !answer.results.is_empty() || Instant::now() >= until || *turn.borrow_and_update() != number {
-            return (answer, bytes);
-        }
-        tokio::select! {
-            biased;
-            _ = turn.changed() => {}
-            () = raised => {}
-            () = sleep_until(until) => {}
-        }
-    }
 }

@@ -9,14 +9,11 @@ use crate::{
 use futures_util::Stream;
 use rivven_kv::{ChangePosition, KeyRange, KvAnswer, KvEvent, KvQuery, KvStore};
 use rivven_types::codes;
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 use super::{
     Client, kv,
-    watches::{Reply, Watches},
+    watches::{Inbox, Received, Reply, Watches},
 };
 
 /// Longest time that a node may delay its answer to a query while nothing changes.
@@ -31,8 +28,8 @@ const REST: Duration = Duration::from_millis(10);
 /// Watch of a key range by a client, created by [`Client::watch_kv`].
 ///
 /// Delivers the same updates as a `KvWatch` on a node, each change once, from any node that can be reached. All watches
-/// of a client share one call, and cost nothing while other keys change. If it reads too late, it ends with
-/// [`KvWatchError::Compacted`].
+/// of a client share one call, in which a node pushes their changes, and cost nothing while other keys change. If it reads
+/// too late, it ends with [`KvWatchError::Compacted`].
 pub struct KvClientWatch<S: StateMachine> {
     client: Client<S>,
     range: KeyRange,
@@ -44,8 +41,10 @@ pub struct KvClientWatch<S: StateMachine> {
 struct Pushed {
     watches: Arc<Watches>,
     id: u64,
-    /// Request in progress, and the time from which the client's timeout counts.
-    request: Option<(watch::Receiver<Reply>, Instant)>,
+    /// Request in progress.
+    request: Option<Arc<Inbox>>,
+    /// Start of the present wait, from which the client's timeout counts. It outlasts a dropped future.
+    asked: Option<Instant>,
 }
 
 impl Drop for Pushed {
@@ -58,8 +57,7 @@ impl Pushed {
     /// Requests the changes from `from` on, unless a request is in progress or a query is needed.
     fn request(&mut self, range: &KeyRange, from: ChangePosition) {
         if self.request.is_none() && WatchPoll::may_carry(range) {
-            let reply = self.watches.request(self.id, range, from);
-            self.request = reply.map(|reply| (reply, Instant::now()));
+            self.request = self.watches.request(self.id, range, from);
         }
     }
 
@@ -71,33 +69,45 @@ impl Pushed {
         timeout: Duration,
     ) -> Result<Option<KvAnswer>, ReadError> {
         self.request(range, reading.next);
-        let Some((reply, asked)) = &mut self.request else {
+        let Some(inbox) = &self.request else {
             return Ok(None);
         };
-        let progress = Progress(reply, reading);
-        let reply = tokio::select! {
+        let asked = *self.asked.get_or_insert_with(Instant::now);
+        let progress = Progress(inbox, reading);
+        let received = tokio::select! {
             biased;
-            reply = progress.0.wait_for(|reply| !matches!(reply, Reply::Quiet(_))) => reply.map(|reply| reply.clone()),
-            cause = self.watches.lost(*asked, timeout) => {
-                *asked = Instant::now();
+            received = inbox.receive() => received,
+            cause = self.watches.lost(asked, timeout) => {
+                self.asked = Some(Instant::now());
                 return Err(ReadError::NoLeader { waited: timeout, cause });
             }
         };
         drop(progress);
+        self.asked = None;
+        let reply = match received {
+            Received::Last(reply) => reply,
+            Received::Pushed { events, next } => {
+                return Ok(Some(KvAnswer::Changes {
+                    events,
+                    next: ChangePosition::at(next),
+                    more: false,
+                }));
+            }
+        };
         self.request = None;
         match reply {
-            Ok(Reply::Answered(answer)) => answer.map(Some).map_err(ReadError::Refused),
-            _ => Ok(None),
+            Reply::Answered(answer) => answer.map(Some).map_err(ReadError::Refused),
+            Reply::Unsupported => Ok(None),
         }
     }
 }
 
 /// Advances a watch over the revisions of other keys when its wait ends, also by a dropped future.
-struct Progress<'a>(&'a mut watch::Receiver<Reply>, &'a mut Reading);
+struct Progress<'a>(&'a Inbox, &'a mut Reading);
 
 impl Drop for Progress<'_> {
     fn drop(&mut self) {
-        if let Reply::Quiet(revision) = *self.0.borrow()
+        if let Some(revision) = self.0.read_before()
             && self.1.next.revision < revision
         {
             self.1.next = ChangePosition::at(revision);
@@ -173,8 +183,12 @@ impl<S: StateMachine> KvClientWatch<S> {
         };
         let watches = Arc::clone(&client.inner.watches);
         let id = watches.new_id();
-        let request = None;
-        let pushed = Pushed { watches, id, request };
+        let pushed = Pushed {
+            watches,
+            id,
+            request: None,
+            asked: None,
+        };
         Self {
             client,
             range,

@@ -1,5 +1,6 @@
 //! Carries all key watches of a client in one session of [`PollWatches`], and moves them when its node fails.
 
+mod inbox;
 mod table;
 
 use std::{
@@ -11,10 +12,10 @@ use std::{
     time::Duration,
 };
 
-use crate::watch::wire::{PollPosition, PollWatches, WatchAnswer, WatchPoll, WatchResults};
+use crate::watch::wire::{PollPosition, PollWatches, PushedChanges, WatchAnswer, WatchPoll, WatchResults};
 use futures_util::{StreamExt as _, stream::FuturesOrdered};
 use rivven_kv::{ChangePosition, KeyRange, Refusal};
-use rivven_transport_rpc::{CallCtx, CallError, Transport};
+use rivven_transport_rpc::{CallCtx, CallError, Transport, internal::PartReceiver};
 use rivven_types::{NodeId, internal::lock};
 use tokio::{
     sync::{Notify, watch},
@@ -27,11 +28,7 @@ use super::{
     search::{NoRoute, Search},
 };
 
-pub(super) use self::table::Reply;
-
-/// Time for which a node may delay its answer after the last change. It doubles up to [`WatchPoll::MAX_WAIT`], so a
-/// busy watch notices a silent node soon, and an idle one costs little.
-const MIN_WAIT: Duration = Duration::from_millis(250);
+pub(super) use self::inbox::{Inbox, Received, Reply};
 
 /// Time limit of a call. A node that answers nothing else is left much earlier.
 const CALL_TIMEOUT: Duration = Duration::from_mins(2);
@@ -81,18 +78,13 @@ impl Watches {
     }
 
     /// Requests the next changes of a watch. `None` if it must send a query instead.
-    pub(super) fn request(
-        &self,
-        id: u64,
-        range: &KeyRange,
-        from: ChangePosition,
-    ) -> Option<watch::Receiver<Reply>> {
+    pub(super) fn request(&self, id: u64, range: &KeyRange, from: ChangePosition) -> Option<Arc<Inbox>> {
         if lock(&self.unsupported_until).is_some_and(|until| Instant::now() < until) {
             return None;
         }
-        let reply = lock(&self.table).request(id, range.clone(), from);
+        let inbox = lock(&self.table).request(id, range.clone(), from);
         self.news.notify_one();
-        Some(reply)
+        Some(inbox)
     }
 
     /// Ends a watch.
@@ -131,7 +123,7 @@ impl Watches {
     }
 
     /// Keeps a session while there are watches. Never returns.
-    async fn keep_session(&self, search: Arc<Search>, transport: Transport) {
+    async fn keep_session(self: &Arc<Self>, search: Arc<Search>, transport: Transport) {
         // Last session with each node.
         let mut sessions = BTreeMap::new();
         let mut assigned = None;
@@ -197,7 +189,7 @@ impl Watches {
 
     /// Runs one session, whose id it writes to `id`. One call waits at the node, and a second one carries news.
     async fn session(
-        &self,
+        self: &Arc<Self>,
         (search, transport): (&Arc<Search>, &Transport),
         node: NodeId,
         open: PollPosition,
@@ -212,19 +204,13 @@ impl Watches {
                 wanted,
                 ended,
             };
-            async move {
-                let answer = tokio::select! {
-                    biased;
-                    answer = transport.call::<PollWatches>(node, &poll, CallCtx::timeout(CALL_TIMEOUT)) => answer,
-                    cause = search.overdue(node, wait) => Ok(WatchAnswer::Failed(cause)),
-                };
-                (number, answer)
-            }
+            async move { (number, self.poll((search, transport), node, number, &poll).await) }
         };
         let mut calls = FuturesOrdered::from_iter([call(open, 0, Duration::ZERO)]);
         let mut session = None;
         let mut sent = 0;
-        let mut wait = MIN_WAIT;
+        // The wait doubles while nothing changes, so that an idle watch costs little.
+        let mut wait = WatchPoll::BUSY_WAIT;
         loop {
             let answered = tokio::select! {
                 biased;
@@ -238,18 +224,20 @@ impl Watches {
                 };
                 let of = answer.session;
                 let has_results = !answer.results.is_empty();
-                lock(&self.table).deliver(number, answer);
+                let is_busy = lock(&self.table).deliver(number, answer);
                 if of == 0 || *session.get_or_insert(of) != of {
                     return End::Closed;
                 }
                 *id = session;
                 self.outage.send_if_modified(|outage| outage.take().is_some());
-                if has_results {
-                    wait = MIN_WAIT;
-                    // The readers can ask again first, which saves a call.
-                    tokio::task::yield_now().await;
+                if is_busy {
+                    wait = WatchPoll::BUSY_WAIT;
                 } else if calls.is_empty() {
                     wait = WatchPoll::MAX_WAIT.min(2 * wait);
+                }
+                if has_results {
+                    // The readers can ask again first, which saves a call.
+                    tokio::task::yield_now().await;
                 }
             }
             let (has_news, is_unused) = {
@@ -277,6 +265,41 @@ impl Watches {
         }
     }
 
+    /// Makes the call `number` of the current session, and delivers the changes that it pushes.
+    async fn poll(
+        self: &Arc<Self>,
+        (search, transport): (&Arc<Search>, &Transport),
+        node: NodeId,
+        number: u64,
+        poll: &WatchPoll,
+    ) -> Result<WatchAnswer, CallError> {
+        let has_pushed = Arc::new(Notify::new());
+        let receiver = {
+            let epoch = lock(&self.table).epoch;
+            let watches = Arc::clone(self);
+            let search = Arc::clone(search);
+            let has_pushed = Arc::clone(&has_pushed);
+            PartReceiver::new(move |part| {
+                let part = PushedChanges::decode(&part);
+                search.spread().note_change();
+                lock(&watches.table).push(epoch, number, part);
+                has_pushed.notify_one();
+            })
+        };
+        let wait = Duration::from_millis(poll.wait_ms.into());
+        let overdue_after_push = async {
+            has_pushed.notified().await;
+            search.overdue(node, WatchPoll::BUSY_WAIT).await
+        };
+        let ctx = CallCtx::timeout(CALL_TIMEOUT);
+        tokio::select! {
+            biased;
+            answer = transport.call_with_parts::<PollWatches>(node, poll, ctx, receiver) => answer,
+            cause = search.overdue(node, wait) => Ok(WatchAnswer::Failed(cause)),
+            cause = overdue_after_push, if wait > WatchPoll::BUSY_WAIT => Ok(WatchAnswer::Failed(cause)),
+        }
+    }
+
     /// Results of a call, or the end of its session.
     fn results(
         &self,
@@ -285,6 +308,9 @@ impl Watches {
         answer: Result<WatchAnswer, CallError>,
     ) -> Result<WatchResults, End> {
         match answer {
+            Ok(WatchAnswer::Results(_)) if lock(&self.table).has_gap => {
+                Err(End::Failed(format!("node {node} has sent malformed changes")))
+            }
             Ok(WatchAnswer::Results(results)) => {
                 if !results.results.is_empty() {
                     search.spread().note_change();

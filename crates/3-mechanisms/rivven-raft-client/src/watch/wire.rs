@@ -1,17 +1,21 @@
 //! Call that carries all key watches of a client.
 //!
 //! A client has one session with one node, and one call of it waits there. A later call ends the wait of the earlier
-//! one. A watch gets one result each time that it is wanted, so a slow reader holds up no other. After any failed call
-//! the client opens a new session and names its positions again.
+//! one. After any failed call the client opens a new session and names its positions again.
+//!
+//! While a call waits, the node pushes the changes of wanted watches as [`PushedChanges`], in parts of that call. It pushes
+//! only a limited amount for each watch. Further changes come as a result in the response, and the watch gets no more until
+//! it is wanted again. So a slow reader costs bounded memory, and holds up no other. Where a call takes no parts, as with
+//! release 0.1.5, all changes come as results.
 
-use std::time::Duration;
+use std::{mem, time::Duration};
 
-use rivven_kv::{ChangePosition, KeyRange, KvAnswer, MAX_KEY_BYTES, Refusal};
+use rivven_kv::{ChangePosition, KeyRange, KvAnswer, KvEvent, MAX_KEY_BYTES, Refusal};
 use rivven_transport_rpc::{
     admission::{Cost, Declaration},
     methods,
 };
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::encoding};
 use serde::{Deserialize, Serialize};
 
 use crate::wire::USERS;
@@ -39,6 +43,9 @@ pub struct WatchPoll {
 impl WatchPoll {
     /// Maximum number of watches that one call wants, and that it ends.
     pub const MAX_WATCHES: usize = 256;
+
+    /// Longest time that a node delays its answer after it has pushed changes. So a busy watch notices a silent node soon.
+    pub const BUSY_WAIT: Duration = Duration::from_millis(250);
 
     /// Longest time that a node delays its answer.
     pub const MAX_WAIT: Duration = Duration::from_secs(6);
@@ -105,9 +112,66 @@ pub struct WatchResults {
     pub quiet_before: u64,
 }
 
+/// Changes of one watch, which stays wanted. A part of a [`PollWatches`] is a series of these.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct PushedChanges {
+    /// Id of the watch.
+    pub id: u64,
+    /// Revision to continue from.
+    pub next: u64,
+    /// Changes of whole revisions.
+    pub events: Vec<KvEvent>,
+}
+
+impl PushedChanges {
+    /// Adds the changes of the watch `id` to `part`. Each of `events` is an encoded [`KvEvent`].
+    pub fn append<'a>(
+        part: &mut Vec<u8>,
+        id: u64,
+        next: u64,
+        events: impl ExactSizeIterator<Item = &'a [u8]>,
+    ) {
+        // Numbers can always be encoded.
+        *part = encoding::append(&(id, next, events.len()), mem::take(part)).unwrap_or_default();
+        events.for_each(|event| part.extend_from_slice(event));
+    }
+
+    /// Decodes a part. `None` if it is malformed.
+    pub(crate) fn decode(mut part: &[u8]) -> Option<Vec<Self>> {
+        let mut all = Vec::new();
+        while !part.is_empty() {
+            let (changes, rest) = encoding::take_from_bytes(part).ok()?;
+            all.push(changes);
+            part = rest;
+        }
+        Some(all)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The bytes are part of the wire format, see `docs/formats/raft.md`.
+    #[test]
+    fn pushed_changes_have_their_documented_bytes() {
+        let event = b"\x07\x01k\0\0".as_slice();
+        let mut part = Vec::new();
+        PushedChanges::append(&mut part, 3, 8, [event].into_iter());
+        PushedChanges::append(&mut part, 4, 8, [event, event].into_iter());
+        assert_eq!(
+            part,
+            [b"\x03\x08\x01", event, b"\x04\x08\x02", event, event].concat()
+        );
+        let decoded = PushedChanges::decode(&part).unwrap();
+        let counts: Vec<_> = decoded
+            .iter()
+            .map(|changes| (changes.id, changes.events.len()))
+            .collect();
+        assert_eq!(counts, [(3, 1), (4, 2)]);
+        assert_eq!(decoded[0].events[0].key, "k");
+        assert_eq!(PushedChanges::decode(&part[..5]), None);
+    }
 
     /// The bytes are part of the wire format, see `docs/formats/raft.md`.
     #[test]

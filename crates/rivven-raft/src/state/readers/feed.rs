@@ -8,12 +8,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
 };
 
 use rivven_kv::{KeyRange, KvEvent, KvStore};
 use rivven_transport_rpc::admission::WatchMemory;
-use rivven_types::internal::lock;
+use rivven_types::internal::{encoding, lock};
 use tokio::sync::Notify;
 
 use super::{demand::CommitDemand, range_index::RangeIndex, size::event_bytes};
@@ -49,10 +49,35 @@ struct Watches {
 struct Queue {
     since: u64,
     overflow: Option<u64>,
-    events: Vec<KvEvent>,
+    changes: Vec<Arc<Change>>,
     bytes: usize,
     signal: Arc<Signal>,
     tag: u64,
+}
+
+/// Change that the queues of all its watches share.
+#[derive(Debug)]
+pub(crate) struct Change {
+    event: KvEvent,
+    encoded: OnceLock<Vec<u8>>,
+}
+
+impl Change {
+    /// Bytes of the event on the wire. They are made once, for all watches.
+    pub(crate) fn encoded(&self) -> &[u8] {
+        // An event has no field that can fail.
+        self.encoded
+            .get_or_init(|| encoding::to_vec(&self.event).unwrap_or_default())
+    }
+}
+
+/// Content of a queue: all changes before the revision `next`; possibly none.
+#[derive(Debug)]
+pub(crate) struct Queued {
+    pub(crate) changes: Vec<Arc<Change>>,
+    pub(crate) next: u64,
+    /// Size of the queue, by [`event_bytes`].
+    pub(crate) bytes: usize,
 }
 
 /// Tags of the watches of one reader that may have something to take.
@@ -113,7 +138,7 @@ impl Feed {
         let queue = Queue {
             since,
             overflow: None,
-            events: Vec::new(),
+            changes: Vec::new(),
             bytes: 0,
             signal,
             tag,
@@ -167,23 +192,49 @@ impl Watches {
     /// watch has got it.
     fn distribute(&mut self, event: &KvEvent, room: usize) -> bool {
         let bytes = event_bytes(event);
-        let before = self.queued_bytes;
+        let mut shared = None;
         for id in self.index.containing(&event.key) {
             let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.overflow.is_none()) else {
                 continue;
             };
-            if queue.events.is_empty() {
+            if queue.changes.is_empty() {
                 queue.signal.raise(queue.tag);
             }
             if queue.bytes + bytes > MAX_QUEUE_BYTES || self.queued_bytes + bytes > room {
                 queue.overflow = Some(event.revision);
                 continue;
             }
-            queue.events.push(event.clone());
+            let change = shared.get_or_insert_with(|| {
+                let event = event.clone();
+                let encoded = OnceLock::new();
+                Arc::new(Change { event, encoded })
+            });
+            queue.changes.push(Arc::clone(change));
             queue.bytes += bytes;
             self.queued_bytes += bytes;
         }
-        self.queued_bytes > before
+        shared.is_some()
+    }
+
+    /// Empties the queue `id`, and returns its changes from revision `from` on.
+    ///
+    /// # Errors
+    /// The revision from which the changes must be read from the history.
+    fn take(&mut self, id: u64, from: u64) -> Result<Queued, u64> {
+        let queue = self.queues.get_mut(&id).filter(|queue| queue.since <= from);
+        let queue = queue.ok_or(from)?;
+        let end = queue.overflow.unwrap_or(self.revision + 1);
+        let mut changes = mem::take(&mut queue.changes);
+        let bytes = mem::take(&mut queue.bytes);
+        changes.retain(|change| (from..end).contains(&change.event.revision));
+        queue.since = self.revision + 1;
+        let next = from.max(end);
+        let is_behind = queue.overflow.take().is_some() && changes.is_empty() && next < queue.since;
+        self.release(bytes);
+        match is_behind {
+            true => Err(next),
+            false => Ok(Queued { changes, next, bytes }),
+        }
     }
 }
 
@@ -203,26 +254,24 @@ impl Subscription {
 
     /// Takes the changes from revision `from` on. The signal is raised by the first change after that.
     pub(crate) fn take(&self, from: u64) -> Taken {
-        let watches = &mut *lock(&self.feed.watches);
-        let Some(queue) = watches
-            .queues
-            .get_mut(&self.id)
-            .filter(|queue| queue.since <= from)
-        else {
-            return Taken::Behind(from);
-        };
-        let end = queue.overflow.unwrap_or(watches.revision + 1);
-        let mut events = mem::take(&mut queue.events);
-        let bytes = mem::take(&mut queue.bytes);
-        events.retain(|event| (from..end).contains(&event.revision));
-        queue.since = watches.revision + 1;
-        let next = from.max(end);
-        let is_behind = queue.overflow.take().is_some() && events.is_empty() && next < queue.since;
-        watches.release(bytes);
-        if is_behind {
-            return Taken::Behind(next);
+        let taken = lock(&self.feed.watches).take(self.id, from);
+        match taken {
+            Ok(Queued { changes, next, .. }) => Taken::Changes {
+                events: changes.iter().map(|change| change.event.clone()).collect(),
+                next,
+            },
+            Err(revision) => Taken::Behind(revision),
         }
-        Taken::Changes { events, next }
+    }
+
+    /// Like [`Self::take`], but takes nothing unless the queue has all changes, in at most `room` bytes.
+    pub(crate) fn take_within(&self, from: u64, room: usize) -> Option<Queued> {
+        let mut watches = lock(&self.feed.watches);
+        let queue = watches.queues.get(&self.id)?;
+        if queue.overflow.is_some() || queue.bytes > room {
+            return None;
+        }
+        watches.take(self.id, from).ok()
     }
 
     /// First revision from `from` on in which the range may have changed.
@@ -231,9 +280,9 @@ impl Subscription {
         let queue = watches.queues.get(&self.id).filter(|queue| queue.since <= from);
         let changed = |queue: &Queue| {
             queue
-                .events
+                .changes
                 .first()
-                .map(|event| event.revision)
+                .map(|change| change.event.revision)
                 .or(queue.overflow)
         };
         queue.map_or(from, |queue| {
@@ -288,6 +337,20 @@ mod tests {
         let next = 23;
         assert_eq!(quiet.take(21), Taken::Changes { events, next });
         assert_matches!(busy.take(21), Taken::Changes { events, next: 23 } if events.len() == 1);
+    }
+
+    #[test]
+    fn the_watches_of_a_key_share_the_encoding_of_its_change() {
+        let feed = Arc::<Feed>::default();
+        let mut store = KvStore::new();
+        let watches = [0, 1].map(|tag| feed.subscribe(&store, KeyRange::all(), Arc::default(), tag));
+        execute(&feed, &mut store, KvCommand::put("k", "v"));
+        assert!(watches[0].take_within(1, 10).is_none());
+        let [first, second] = watches.map(|watch| watch.take_within(1, 1_000).unwrap());
+        assert!(std::ptr::eq(
+            first.changes[0].encoded(),
+            second.changes[0].encoded()
+        ));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::{
 };
 
 use rivven_kv::{ChangePosition, KvAnswer, KvQuery, KvStore, Refusal};
-use rivven_raft_client::watch::wire::{Wanted, WatchPoll, WatchResults};
+use rivven_raft_client::watch::wire::{PushedChanges, Wanted, WatchPoll, WatchResults};
 use rivven_types::{
     codes,
     internal::{encoding, lock},
@@ -24,6 +24,9 @@ const SESSION_TTL: Duration = WatchPoll::MAX_WAIT.saturating_mul(2);
 
 /// Size in bytes at which an answer takes no further result.
 const ANSWER_BYTES: usize = 1 << 20;
+
+/// Size limit in bytes of the changes that are pushed each time that a watch is wanted. A client keeps them for its reader.
+const WINDOW_BYTES: usize = 64 << 10;
 
 /// Maximum number of reads of the history for one [`Session::collect`]. Commands wait meanwhile.
 const MAX_HISTORY_READS: usize = 16;
@@ -64,6 +67,8 @@ struct Watch {
     subscription: Subscription,
     /// Position from which the client wants a result.
     wanted: Option<ChangePosition>,
+    /// Bytes that may still be pushed.
+    window: usize,
     _counted: Arc<()>,
 }
 
@@ -172,6 +177,7 @@ impl Session {
         let mut watches = lock(&self.watches);
         if let Some(watch) = watches.get_mut(&id) {
             watch.wanted = Some(from);
+            watch.window = WINDOW_BYTES;
         } else {
             if !WatchPoll::may_carry(&range) {
                 return Err(Refusal::new(
@@ -191,6 +197,7 @@ impl Session {
             let watch = Watch {
                 subscription: feed.subscribe(store, range, Arc::clone(&self.signal), id),
                 wanted: Some(from),
+                window: WINDOW_BYTES,
                 _counted: Arc::clone(&self.usage.watches),
             };
             watches.insert(id, watch);
@@ -202,6 +209,25 @@ impl Session {
     /// Whether the session has no watches.
     pub(crate) fn is_empty(&self) -> bool {
         lock(&self.watches).is_empty()
+    }
+
+    /// Adds the queued changes to `part` of the call `number`, up to `room` bytes. Only the latest call gets any. Returns
+    /// whether work is left for [`Self::collect`].
+    pub(crate) fn push(&self, number: u64, part: &mut Vec<u8>, room: usize) -> bool {
+        let mut watches = lock(&self.watches);
+        if *self.turn.borrow() != number {
+            return false;
+        }
+        let mut is_work_left = false;
+        for id in self.signal.take() {
+            if let Some(watch) = watches.get_mut(&id)
+                && !watch.push(id, part, room)
+            {
+                self.signal.raise(id);
+                is_work_left = true;
+            }
+        }
+        is_work_left
     }
 
     /// Results for the call `number`, and their size in bytes. Only the latest call gets any, so that they reach the
@@ -249,6 +275,28 @@ impl Session {
 }
 
 impl Watch {
+    /// Adds the changes that the client wants to `part`. Returns `false` if they need the history, or do not fit.
+    fn push(&mut self, id: u64, part: &mut Vec<u8>, room: usize) -> bool {
+        let Some(from) = self.wanted else {
+            return true;
+        };
+        if from.skip > 0 {
+            return false;
+        }
+        // The size of a change in a queue exceeds that of its encoding, with the head of the watch.
+        let room = self.window.min(room.saturating_sub(part.len()));
+        let Some(queued) = self.subscription.take_within(from.revision, room) else {
+            return false;
+        };
+        self.wanted = Some(ChangePosition::at(queued.next));
+        self.window -= queued.bytes;
+        if !queued.changes.is_empty() {
+            let events = queued.changes.iter().map(|change| change.encoded());
+            PushedChanges::append(part, id, queued.next, events);
+        }
+        true
+    }
+
     /// Next changes from the queue, or else from the history. With `more`, the watch must be read again to be woken.
     fn read(&self, store: &KvStore, mut from: ChangePosition, reads: &mut usize) -> KvAnswer {
         if from.skip == 0 {

@@ -1,28 +1,30 @@
 //! Watches of a client, and what the node that serves them knows of each. Sends nothing itself.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    sync::Arc,
+};
 
-use crate::watch::wire::{Wanted, WatchPoll, WatchResults};
-use rivven_kv::{ChangePosition, KeyRange, KvAnswer, Refusal};
-use tokio::sync::watch;
+use rivven_kv::{ChangePosition, KeyRange, KvAnswer, KvEvent};
 
-/// State of a request for changes.
-#[derive(Clone, Debug)]
-pub(crate) enum Reply {
-    /// There are no changes before this revision.
-    Quiet(u64),
-    /// Result of the request.
-    Answered(Result<KvAnswer, Refusal>),
-    /// The node cannot push changes, so the watch must send a query.
-    Unsupported,
-}
+use super::inbox::{Inbox, Reply};
+use crate::watch::wire::{PushedChanges, Wanted, WatchPoll, WatchResults};
 
 #[derive(Debug)]
 struct Request {
     wanted: Wanted,
-    reply: watch::Sender<Reply>,
+    inbox: Arc<Inbox>,
     /// Number of the call of the current session that has carried it.
     sent: Option<u64>,
+}
+
+impl Request {
+    /// Passes on all changes before the revision `next`.
+    fn advance(&mut self, events: Vec<KvEvent>, next: u64) {
+        self.wanted.from = ChangePosition::at(next);
+        self.inbox.push(events, next);
+    }
 }
 
 /// Requests by the id of their watch.
@@ -33,22 +35,30 @@ pub(super) struct Table {
     /// Watches that the current session has, and those among them that have ended.
     known: BTreeSet<u64>,
     ended: BTreeSet<u64>,
+    /// Number of restarts, which tells the current session from earlier ones.
+    pub(super) epoch: u64,
+    /// Number of the oldest call without an answer.
+    awaited: u64,
+    /// Changes that the call after it has pushed. They wait, because the two calls may use different connections.
+    early: Vec<PushedChanges>,
+    /// Whether changes were pushed since the last answer.
+    has_pushed: bool,
+    /// Whether a part of the current session could not be decoded, so that later ones would leave a gap.
+    pub(super) has_gap: bool,
 }
 
 impl Table {
     /// Requests the next changes of a watch that has no request.
-    pub(super) fn request(
-        &mut self,
-        id: u64,
-        range: KeyRange,
-        from: ChangePosition,
-    ) -> watch::Receiver<Reply> {
-        let (reply, receiver) = watch::channel(Reply::Quiet(0));
-        let wanted = Wanted { id, range, from };
-        let sent = None;
-        self.requests.insert(id, Request { wanted, reply, sent });
+    pub(super) fn request(&mut self, id: u64, range: KeyRange, from: ChangePosition) -> Arc<Inbox> {
+        let inbox = Arc::<Inbox>::default();
+        let request = Request {
+            wanted: Wanted { id, range, from },
+            inbox: Arc::clone(&inbox),
+            sent: None,
+        };
+        self.requests.insert(id, request);
         self.unsent.insert(id);
-        receiver
+        inbox
     }
 
     /// Forgets a watch.
@@ -85,53 +95,145 @@ impl Table {
         (wanted, ended)
     }
 
-    /// Delivers the answer to the call `number`. Answers must be delivered in the order of their calls.
-    pub(super) fn deliver(&mut self, number: u64, answer: WatchResults) {
+    /// Delivers a part of the call `number` in the session `epoch`. `None` stands for a malformed one.
+    pub(super) fn push(&mut self, epoch: u64, number: u64, part: Option<Vec<PushedChanges>>) {
+        if epoch != self.epoch || self.has_gap {
+            return;
+        }
+        match part {
+            None => self.has_gap = true,
+            Some(part) if number > self.awaited => self.early.extend(part),
+            Some(part) => self.pass_on(part),
+        }
+    }
+
+    /// Delivers the answer to the call `number`. Answers must be delivered in the order of their calls. Returns whether a
+    /// watch has got anything since the previous answer.
+    pub(super) fn deliver(&mut self, number: u64, answer: WatchResults) -> bool {
         let has_results = !answer.results.is_empty();
         for (id, result) in answer.results {
             if let Some(request) = self.requests.remove(&id) {
                 self.unsent.remove(&id);
-                request.reply.send_replace(Reply::Answered(result));
+                request.inbox.end(Reply::Answered(result));
             }
         }
         // Beside busy watches, the quiet ones are not visited for every answer.
-        let visits_all = !has_results || self.requests.len() <= 16 || number.is_multiple_of(256);
-        if !visits_all || answer.quiet_before == 0 {
-            return;
+        if !has_results || self.requests.len() <= 16 || number.is_multiple_of(256) {
+            self.note_quiet(number, answer.quiet_before);
         }
-        let covered = |request: &&mut Request| request.sent.is_some_and(|sent| sent <= number);
-        for request in self.requests.values_mut().filter(covered) {
-            if request.wanted.from.revision < answer.quiet_before {
-                request.wanted.from = ChangePosition::at(answer.quiet_before);
-                // A watch needs no wake-up for this: it looks when its wait ends.
-                request.reply.send_if_modified(|reply| {
-                    *reply = Reply::Quiet(answer.quiet_before);
-                    false
-                });
-            }
-        }
+        self.awaited = number + 1;
+        let early = mem::take(&mut self.early);
+        self.pass_on(early);
+        mem::take(&mut self.has_pushed) || has_results
     }
 
     /// Gives all requests the same `reply`.
     pub(super) fn reply_to_all(&mut self, reply: &Reply) {
         self.unsent.clear();
-        for request in std::mem::take(&mut self.requests).into_values() {
-            request.reply.send_replace(reply.clone());
+        for request in mem::take(&mut self.requests).into_values() {
+            request.inbox.end(reply.clone());
         }
     }
 
-    /// Prepares for a new session, to which all requests are sent again.
+    /// Prepares for a new session, to which the requests are sent again.
     pub(super) fn restart(&mut self) {
-        self.requests.values_mut().for_each(|request| request.sent = None);
-        self.unsent = self.requests.keys().copied().collect();
-        self.known.clear();
-        self.ended.clear();
+        let mut requests = mem::take(&mut self.requests);
+        // Each session would push more for a reader that does not read. So it must ask again.
+        for (_, request) in requests.extract_if(.., |_, request| request.inbox.read_before().is_none()) {
+            request.inbox.end(Reply::Answered(Ok(KvAnswer::Changes {
+                events: Vec::new(),
+                next: request.wanted.from,
+                more: true,
+            })));
+        }
+        requests.values_mut().for_each(|request| request.sent = None);
+        *self = Self {
+            unsent: requests.keys().copied().collect(),
+            requests,
+            epoch: self.epoch + 1,
+            ..Self::default()
+        };
+    }
+
+    fn pass_on(&mut self, part: Vec<PushedChanges>) {
+        for PushedChanges { id, next, events } in part {
+            self.has_pushed = true;
+            if let Some(request) = self.requests.get_mut(&id) {
+                request.advance(events, next);
+            }
+        }
+    }
+
+    /// Advances the requests that the node had at the call `number` to the revision `quiet_before`.
+    fn note_quiet(&mut self, number: u64, quiet_before: u64) {
+        let covered = |request: &&mut Request| request.sent.is_some_and(|sent| sent <= number);
+        for request in self.requests.values_mut().filter(covered) {
+            if request.wanted.from.revision < quiet_before {
+                request.advance(Vec::new(), quiet_before);
+            }
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use futures_util::FutureExt as _;
+
+    use super::{super::inbox::Received, *};
+
+    /// Part with one change of the watch 1.
+    fn part(revision: u8) -> Option<Vec<PushedChanges>> {
+        PushedChanges::decode(&[1, revision + 1, 1, revision, 1, b'k', 0, 0])
+    }
+
+    /// Revisions of the unread changes.
+    fn unread(inbox: &Inbox) -> Vec<u64> {
+        match inbox.receive().now_or_never() {
+            Some(Received::Pushed { events, .. }) => events.iter().map(|event| event.revision).collect(),
+            Some(Received::Last(_)) | None => Vec::new(),
+        }
+    }
+
+    fn table_with_request() -> (Table, Arc<Inbox>) {
+        let mut table = Table::default();
+        let inbox = table.request(1, KeyRange::all(), ChangePosition::at(3));
+        table.send(0);
+        (table, inbox)
+    }
+
+    #[test]
+    fn the_parts_of_a_call_wait_for_the_answer_to_the_call_before() {
+        let (mut table, inbox) = table_with_request();
+        table.push(0, 1, part(5));
+        table.push(0, 0, part(4));
+        assert_eq!(unread(&inbox), [4]);
+        assert!(table.deliver(0, WatchResults::default()));
+        table.push(0, 1, part(6));
+        assert_eq!(unread(&inbox), [5, 6]);
+    }
+
+    #[test]
+    fn a_new_session_continues_behind_the_last_part_before_a_malformed_one() {
+        let (mut table, inbox) = table_with_request();
+        table.push(0, 0, part(4));
+        table.push(0, 0, None);
+        table.push(0, 0, part(6));
+        assert_eq!(unread(&inbox), [4]);
+        table.restart();
+        table.push(0, 0, part(7));
+        assert!(unread(&inbox).is_empty());
+        assert_eq!(table.send(0).0[0].from, ChangePosition::at(5));
+    }
+
+    #[test]
+    fn a_new_session_sends_nothing_for_a_watch_with_unread_changes() {
+        let (mut table, inbox) = table_with_request();
+        table.push(0, 0, part(4));
+        table.restart();
+        assert!(table.is_unused());
+        assert_eq!(unread(&inbox), [4]);
+        assert!(matches!(inbox.receive().now_or_never(), Some(Received::Last(_))));
+    }
 
     #[test]
     fn progress_counts_only_for_requests_that_the_node_had_and_survives_its_session() {
