@@ -3,6 +3,7 @@
 pub(crate) mod assignment_watch;
 pub(crate) mod authorities;
 pub(crate) mod certificates;
+mod change_texts;
 pub(crate) mod cluster;
 pub(crate) mod costs;
 pub(crate) mod drain;
@@ -77,6 +78,8 @@ pub(crate) struct Api {
     pub(crate) max_watches: usize,
     /// Further permits for watches of the status, by caller.
     pub(crate) status_watches: FairLimit<String>,
+    /// JSON of the latest changes, which the watches of keys share.
+    pub(crate) change_texts: Arc<change_texts::ChangeTexts>,
     /// Memory of the partition maps that watches are sending.
     pub(crate) watched_maps: map_memory::MapReservations,
     /// Permits for concurrent long listings, by caller.

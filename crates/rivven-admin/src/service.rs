@@ -99,6 +99,7 @@ impl AdminService {
             watches: watch::limit(max_watches),
             max_watches,
             status_watches: watch::limit(watch::MAX_STATUS_WATCHES),
+            change_texts: Arc::default(),
             watched_maps: Default::default(),
             listings: listing::limit(),
             backups: Arc::new(Semaphore::new(MAX_BACKUPS)),

@@ -4,13 +4,15 @@
 //! reserved before an update is sent. If the caller's share is full, the update is dropped, and read again once the
 //! memory is free. A watch that waits like this holds nothing, and ends with `compacted` if it falls behind the history.
 
+use std::sync::Arc;
+
 use rivven_cluster::{
     Kv, KvEntry, KvWatch,
     keys::{KeyRange, KvUpdate, KvWatchError, WatchFrom},
     transport::admission::WatchMemory,
 };
 
-use super::Call;
+use super::{Call, change_texts::ChangeTexts};
 use crate::{error::ApiError, pieces::PIECE_BYTES};
 
 /// Memory of an entry or a change in an update, in addition to its key and value.
@@ -25,7 +27,8 @@ const UPDATE_BYTES: usize = (1 << 20) + 1_024 * ITEM_BYTES + TEXT_BYTES;
 /// Watch of keys for the caller of a request.
 pub(super) struct KeyUpdates {
     kv: Kv,
-    range: KeyRange,
+    pub(super) range: KeyRange,
+    pub(super) texts: Arc<ChangeTexts>,
     watch: KvWatch,
     /// Memory of the last update.
     memory: WatchMemory,
@@ -40,6 +43,7 @@ impl KeyUpdates {
             watch: kv.watch(range.clone(), from)?,
             kv,
             range,
+            texts: Arc::clone(&call.change_texts),
             memory: WatchMemory::of_caller(&call.admission, &call.rights),
             needed_bytes: None,
         })

@@ -19,7 +19,10 @@ use rivven_types::{Explain as _, codes};
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::{Call, Rules, cluster::status_body, key_json, key_updates::KeyUpdates, operation::operation};
+use super::{
+    Call, Rules, change_texts::ChangeTexts, cluster::status_body, key_json, key_updates::KeyUpdates,
+    operation::operation,
+};
 use crate::{
     api::{ChangesBody, ListingBody, StatusBody, schema::Raw},
     error::{Answer, ApiError, Body, EVENT_STREAM, ErrorBody, JSON, ok},
@@ -284,7 +287,7 @@ async fn write_next(out: &mut Writer, watch: &mut KeyUpdates) -> bool {
             key_json::listing(out, revision, &entries, !last).await;
             out.text("\n\n");
         }
-        Ok(KvUpdate::Changes { events }) => write_changes(out, &events).await,
+        Ok(KvUpdate::Changes { events }) => write_changes(out, &watch.texts, &watch.range, &events).await,
         // Updates of unknown kinds are not sent to clients.
         Ok(_) => out.text(":\n\n"),
         Err(error) => {
@@ -306,7 +309,7 @@ fn keep_alive(next: Option<u64>) -> String {
 }
 
 /// One event per revision, because the changes of a revision take effect together.
-async fn write_changes(out: &mut Writer, mut events: &[KvEvent]) {
+async fn write_changes(out: &mut Writer, texts: &ChangeTexts, range: &KeyRange, mut events: &[KvEvent]) {
     while let Some(revision) = events.first().map(|event| event.revision) {
         let count = events
             .iter()
@@ -314,7 +317,7 @@ async fn write_changes(out: &mut Writer, mut events: &[KvEvent]) {
             .count();
         let (changes, later) = events.split_at(count);
         out.text(event_head("changes", Some(revision)));
-        key_json::changes(out, revision, changes).await;
+        texts.write(out, range, revision, changes).await;
         out.text("\n\n");
         events = later;
     }
