@@ -31,6 +31,8 @@ enum Command {
 
 #[derive(Debug, Subcommand)]
 enum Bench {
+    /// Every feature through every interface, against the best of etcd, ZooKeeper and JetStream.
+    Width(Box<bench::width::Args>),
     /// Calls, bulk transfer and handshakes between two processes on loopback, against raw TCP and quinn.
     Rpc(bench::RpcArgs),
     /// Three Raft nodes with a slow disk, with each kind of read, and after a kill.
@@ -60,6 +62,7 @@ enum Bench {
 /// Runs the command of this process, and returns whether it has passed.
 pub(crate) fn run(root: &Path) -> Result<bool> {
     match Command::parse() {
+        Command::Bench(Bench::Width(args)) => bench::width(root, &args),
         Command::Bench(Bench::Rpc(args)) => bench::main(root, &args),
         Command::Bench(Bench::Raft(args)) => bench::raft(root, &args),
         Command::Bench(Bench::Log(args)) => bench::log(root, &args),
@@ -75,6 +78,9 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
         Command::BenchPeer(args) => bench::peer(&args),
         Command::BenchRaftNode(args) => bench::raft_node(&args),
         Command::BenchLogNode(args) => bench::log_node(&args),
+        Command::Run(args) if bench::width::node::is_this_process() => {
+            bench::width::node::main(&args).map(|()| true)
+        }
         Command::Run(args) if bench::programs::node::is_this_process() => {
             bench::programs::node::main(&args).map(|()| true)
         }

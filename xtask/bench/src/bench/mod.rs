@@ -25,6 +25,7 @@ mod stream_per_request;
 mod swim;
 mod tcp;
 mod transfer;
+pub(crate) mod width;
 mod wire;
 
 use std::{path::Path, process::Command};
@@ -89,6 +90,11 @@ pub(crate) fn scale(root: &Path, args: &ScaleArgs) -> Result<bool> {
         return scale::run_clients(plan).map(|()| true);
     }
     optimized(root, || scale::main(root, args))
+}
+
+/// Runs `cargo xtask bench width`.
+pub(crate) fn width(root: &Path, args: &width::Args) -> Result<bool> {
+    optimized(root, || width::main(root, args))
 }
 
 /// Runs `cargo xtask bench state`.

@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use anyhow::Result;
 use rivven_cluster::{
-    Client, ClientConfig, NodeId, PeerAddr,
+    Client, ClientConfig, ClusterConfig, NodeId, PeerAddr,
     identity::{self, Label, SanTemplate, Subject},
 };
 use rivven_node::harness::Harness;
@@ -26,14 +26,19 @@ pub(super) async fn start(harness: &mut Harness, program: &Path, limit: Duration
 pub(super) fn launch(harness: &mut Harness, node: NodeId, program: &Path) -> Result<PeerAddr> {
     let mut address = String::new();
     harness.configure(node, |config| {
-        config.raft.election_timeout_min_ms = None;
-        config.raft.election_timeout_max_ms = None;
-        config.gossip.protocol_period_ms = None;
-        config.gossip.suspect_timeout_ms = None;
+        use_default_timeouts(config);
         address = config.bind_address.to_string();
         Ok(())
     })?;
     harness.node_mut(node)?.set_binary(program);
     harness.node_mut(node)?.start()?;
     Ok(address.parse()?)
+}
+
+/// Removes the short timeouts of the harness.
+pub(super) const fn use_default_timeouts(config: &mut ClusterConfig) {
+    config.raft.election_timeout_min_ms = None;
+    config.raft.election_timeout_max_ms = None;
+    config.gossip.protocol_period_ms = None;
+    config.gossip.suspect_timeout_ms = None;
 }

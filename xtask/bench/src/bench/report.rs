@@ -49,6 +49,8 @@ impl Figure {
 pub(super) struct Report {
     bench: &'static str,
     figures: Vec<Figure>,
+    /// Whether only failures are printed.
+    is_silent: bool,
 }
 
 impl Report {
@@ -57,7 +59,15 @@ impl Report {
         Self {
             bench,
             figures: Vec::new(),
+            is_silent: false,
         }
+    }
+
+    /// The same for a benchmark that prints its results itself.
+    pub(super) const fn silent(bench: &'static str) -> Self {
+        let mut report = Self::new(bench);
+        report.is_silent = true;
+        report
     }
 
     /// Adds a result, and compares it with those of the references in the same run.
@@ -86,21 +96,23 @@ impl Report {
                 .collect(),
             error: None,
         };
-        println!(
-            "{:<48}{:<12}{:>10} {:<8} {}",
-            figure.case,
-            figure.metric,
-            number(figure.value),
-            figure.unit,
-            figure.beside()
-        );
+        if !self.is_silent {
+            println!(
+                "{:<48}{:<12}{:>10} {:<8} {}",
+                figure.case,
+                figure.metric,
+                number(figure.value),
+                figure.unit,
+                figure.beside()
+            );
+        }
         self.figures.push(figure);
     }
 
     /// Adds a failure as the result of `case`.
     pub(super) fn add_failure(&mut self, case: String, error: &anyhow::Error) {
         let error = format!("{error:#}");
-        println!("{case:<48}failed: {error}");
+        println!("{case:<47} failed: {error}");
         self.figures.push(Figure {
             bench: self.bench,
             case,
@@ -138,7 +150,7 @@ impl Report {
 }
 
 /// Formats a number with three significant digits.
-fn number(value: f64) -> String {
+pub(super) fn number(value: f64) -> String {
     match value.abs() {
         size if size >= 100.0 => format!("{value:.0}"),
         size if size >= 10.0 => format!("{value:.1}"),

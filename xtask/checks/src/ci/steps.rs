@@ -292,6 +292,7 @@ const BENCHMARKS: &[Row] = &[
     ("bench-backup", "backup"),
     ("bench-state", "state"),
     ("bench-swim", "swim"),
+    ("bench-width", "width"),
     ("bench-scale", "scale --openraft"),
 ];
 

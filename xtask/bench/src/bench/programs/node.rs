@@ -4,6 +4,7 @@
 
 use std::{
     future::pending,
+    net::SocketAddr,
     path::{Path, PathBuf},
 };
 
@@ -21,30 +22,30 @@ use xtask_scenarios::cluster_test::embedding_node::{self, NodeArgs};
 pub(super) const PROGRAM: &str = "programs-node";
 
 /// Name and size of the set of shards that answers [`Echo`].
-pub(super) const SET: &str = "bench";
+pub(crate) const SET: &str = "bench";
 const SHARDS: u32 = 30;
 
 methods! {
     /// [`Order`] without field names.
-    pub(super) PlainOrder = 0x8000, "bench.plain-order", Client, 1 << 20 => 16, Order => u64, Roles::ANY;
+    pub(crate) PlainOrder = 0x8000, "bench.plain-order", Client, 1 << 20 => 16, Order => u64, Roles::ANY;
 }
 
 /// Body of a call, whose answer is its [`Order::checksum`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Order {
-    pub(super) customer: u64,
-    pub(super) note: String,
-    pub(super) items: Vec<Item>,
+pub(crate) struct Order {
+    pub(crate) customer: u64,
+    pub(crate) note: String,
+    pub(crate) items: Vec<Item>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Item {
-    pub(super) name: String,
-    pub(super) cents: u64,
+pub(crate) struct Item {
+    pub(crate) name: String,
+    pub(crate) cents: u64,
 }
 
 impl Order {
-    pub(super) fn checksum(&self) -> u64 {
+    pub(crate) fn checksum(&self) -> u64 {
         let items = self.items.iter().map(|item| item.cents + item.name.len() as u64);
         self.customer + self.note.len() as u64 + items.sum::<u64>()
     }
@@ -57,8 +58,8 @@ impl Call for Order {
 
 /// Call that answers with its number, on any node.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Ping {
-    pub(super) number: u64,
+pub(crate) struct Ping {
+    pub(crate) number: u64,
 }
 
 impl Call for Ping {
@@ -68,8 +69,8 @@ impl Call for Ping {
 
 /// The same on the owner of a key.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Echo {
-    pub(super) number: u64,
+pub(crate) struct Echo {
+    pub(crate) number: u64,
 }
 
 impl Call for Echo {
@@ -79,8 +80,8 @@ impl Call for Echo {
 
 /// Entity, and value of a typed key.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Counter {
-    pub(super) count: u64,
+pub(crate) struct Counter {
+    pub(crate) count: u64,
 }
 
 impl Entity for Counter {
@@ -89,8 +90,8 @@ impl Entity for Counter {
 
 /// Call that answers with the new count.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Add {
-    pub(super) amount: u64,
+pub(crate) struct Add {
+    pub(crate) amount: u64,
 }
 
 impl Call for Add {
@@ -116,8 +117,15 @@ pub(crate) fn main(args: &NodeArgs) -> Result<()> {
 }
 
 async fn start(config: ClusterConfig, _: &Path) -> Result<Cluster> {
-    let health = TcpListener::bind(config.admin.health_address).await?;
+    let health = config.admin.health_address;
     let cluster = Box::pin(Cluster::start(config)).await?;
+    serve(&cluster, health).await?;
+    Ok(cluster)
+}
+
+/// Serves the calls and the entities, and the probes at `health`.
+pub(crate) async fn serve(cluster: &Cluster, health: SocketAddr) -> Result<()> {
+    let health = TcpListener::bind(health).await?;
     cluster.return_memory(rivven_node::cli::trim_allocator);
     cluster
         .router()
@@ -130,5 +138,5 @@ async fn start(config: ClusterConfig, _: &Path) -> Result<Cluster> {
     cluster
         .tasks()
         .spawn(HealthService::new(cluster.clone()).serve(health, pending()));
-    Ok(cluster)
+    Ok(())
 }
