@@ -166,9 +166,10 @@ fn action(method: &Method, path: &str) -> Option<(&'static str, String)> {
         return None;
     }
     // A name may be missing, so `/v1/kv` also fits `/v1/kv/{*key}`.
-    let exact = routes().filter(|route| route.path == path);
+    let candidates = || routes().filter(|route| path.starts_with(route.stem));
+    let exact = candidates().filter(|route| route.path == path);
     let named = exact
-        .chain(routes())
+        .chain(candidates())
         .find_map(|route| Some((route.action?, object_of(route, method, path)?)));
     Some(named.unwrap_or_else(|| (OTHER, format!("{method} {path}"))))
 }
@@ -181,12 +182,12 @@ fn object_of(route: &Route, method: &Method, path: &str) -> Option<String> {
     if !is_method {
         return None;
     }
-    let parent = match route.path.split_once("/{*") {
-        Some((parent, _)) => parent,
-        None if reads_keys && !route.path.contains('{') => route.path,
-        None => return route.unparsed_argument(path).map(str::to_owned),
-    };
-    let name = match path.strip_prefix(parent)? {
+    let parameter = route.path.strip_prefix(route.stem)?;
+    let takes_rest = parameter.starts_with("/{*") || (reads_keys && parameter.is_empty());
+    if !takes_rest {
+        return route.unparsed_argument(path).map(str::to_owned);
+    }
+    let name = match path.strip_prefix(route.stem)? {
         "" => "",
         rest => rest.strip_prefix('/')?,
     };
@@ -225,6 +226,13 @@ mod tests {
             assert_eq!(action(&method, path), Some((name, object.to_owned())));
         }
         assert_eq!(action(&Method::POST, "/livez"), None);
+    }
+
+    #[test]
+    fn the_path_of_a_key_is_parsed_only_for_the_routes_of_keys() {
+        let candidates = routes().filter(|route| "/v1/kv/a".starts_with(route.stem));
+        let paths = std::collections::BTreeSet::from_iter(candidates.map(|route| route.path));
+        assert_eq!(Vec::from_iter(paths), ["/", "/v1/kv", "/v1/kv/{*key}"]);
     }
 
     #[test]

@@ -77,6 +77,7 @@ macro_rules! operation {
                 summary: $summary.trim_ascii(),
                 method: stringify!($method),
                 path: $path,
+                stem: $crate::handlers::operation::stem($path),
                 tag: $crate::handlers::operation::Tag::$tag,
                 permission: $crate::access::permission::Permission::$needs,
                 cost: $crate::handlers::costs::$cost,
@@ -173,6 +174,8 @@ pub(crate) struct Route {
     /// Path with at most one parameter: `{id}` is a number, `{*name}` is the rest of the path, which is not empty and
     /// may contain slashes, and any other `{name}` is one segment.
     pub(crate) path: &'static str,
+    /// Beginning of every path that may be meant for this route. It rules out the other routes without parsing them.
+    pub(crate) stem: &'static str,
     pub(crate) tag: Tag,
     pub(crate) permission: Permission,
     pub(crate) cost: Cost,
@@ -234,8 +237,11 @@ impl Route {
     /// Text of `path` in place of the parameter, or the empty text if the route has none. `None` if `path` does not
     /// match.
     pub(crate) fn argument<'a>(&self, path: &'a str) -> Option<&'a str> {
-        let is_id = self.path.contains("{id}");
+        if !path.starts_with(self.stem) {
+            return None;
+        }
         let argument = self.unparsed_argument(path)?;
+        let is_id = self.argument_name() == Some("id");
         (!is_id || argument.parse::<u64>().is_ok()).then_some(argument)
     }
 
@@ -251,6 +257,17 @@ impl Route {
         };
         fits.then_some(argument)
     }
+}
+
+/// Text of a declared path before its parameter, without the slash that precedes the parameter.
+pub(crate) const fn stem(path: &str) -> &str {
+    let mut rest = path.as_bytes();
+    while let [_, after @ ..] = rest
+        && !matches!(rest, [b'{', ..] | [b'/', b'{', ..])
+    {
+        rest = after;
+    }
+    path.split_at(path.len() - rest.len()).0
 }
 
 /// Splits a declared path into the text before its parameter, the name of the parameter, and the text after it.
