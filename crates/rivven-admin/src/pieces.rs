@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use data_encoding::BASE64;
 use futures_util::{FutureExt as _, Stream, future::BoxFuture};
 use hyper::{
     HeaderMap,
@@ -76,7 +77,7 @@ impl<T> Pieces<T> {
         let slot = Slot::default();
         let writer = Writer {
             buffer: Vec::new(),
-            slot: slot.clone(),
+            slot: Some(slot.clone()),
         };
         let writing = Some(write(writer).boxed());
         Self { writing, slot }
@@ -114,10 +115,50 @@ impl Slot {
 /// Buffer of the next piece.
 pub(crate) struct Writer {
     buffer: Vec<u8>,
-    slot: Slot,
+    /// `None` if the answer is written whole.
+    slot: Option<Slot>,
 }
 
 impl Writer {
+    /// Writer that sends no pieces, for an answer of about `bytes`.
+    pub(crate) fn whole(bytes: usize) -> Self {
+        Self {
+            buffer: Vec::with_capacity(bytes),
+            slot: None,
+        }
+    }
+
+    /// Like [`Self::text`], without the cost of formatting.
+    pub(crate) fn raw(&mut self, text: &str) {
+        self.buffer.extend_from_slice(text.as_bytes());
+    }
+
+    /// Writes `text` as a JSON string. Most texts need no escapes, and are copied at once.
+    pub(crate) fn string(&mut self, text: &str) {
+        // Without an early exit, the compiler checks many bytes at a time.
+        let is_escaped = |byte: &u8| (*byte < b' ') | (*byte == b'"') | (*byte == b'\\');
+        let has_escapes = |part: &[u8]| part.iter().fold(false, |found, byte| found | is_escaped(byte));
+        if text.as_bytes().chunks(256).any(has_escapes) {
+            return self.json(text);
+        }
+        self.raw("\"");
+        self.raw(text);
+        self.raw("\"");
+    }
+
+    /// Writes `bytes` in base64, without quotes.
+    pub(crate) fn base64(&mut self, bytes: &[u8]) {
+        let start = self.buffer.len();
+        self.buffer.resize(start + BASE64.encode_len(bytes.len()), 0);
+        BASE64.encode_mut(bytes, self.buffer.split_at_mut(start).1);
+    }
+
+    /// Writes `label`, such as `,"offset":`, and then `value`.
+    pub(crate) fn field(&mut self, label: &str, value: &impl Serialize) {
+        self.raw(label);
+        self.json(value);
+    }
+
     pub(crate) fn text(&mut self, text: impl Display) {
         // A vector accepts every write.
         let _ = write!(self.buffer, "{text}");
@@ -138,11 +179,13 @@ impl Writer {
 
     /// Sends the buffer if it is full, and waits until the next piece is needed.
     pub(crate) async fn send_if_full(&mut self) {
-        if self.buffer.len() >= PIECE_BYTES {
+        if self.buffer.len() >= PIECE_BYTES
+            && let Some(slot) = &self.slot
+        {
             // The entry that fills a piece ends a little beyond it.
             let next = Vec::with_capacity(PIECE_BYTES + PIECE_BYTES / 8);
             let piece = std::mem::replace(&mut self.buffer, next);
-            self.slot.replace(Some(piece.into()));
+            slot.replace(Some(piece.into()));
             yield_now().await;
         }
     }

@@ -62,7 +62,7 @@ pub struct HeaderBody {
 }
 
 impl HeaderBody {
-    pub(crate) fn new((name, value): &(String, Bytes)) -> Self {
+    fn new((name, value): &(String, Bytes)) -> Self {
         let name = name.clone();
         let (value, value_base64) = encode(value);
         Self {

@@ -1,6 +1,5 @@
 //! JSON of keys, written in pieces. A value of 1 MiB is never encoded whole, because thousands of watches may send it.
 
-use data_encoding::BASE64;
 use rivven_cluster::{KvEntry, keys::KvEvent};
 
 use crate::pieces::Writer;
@@ -12,7 +11,7 @@ const VALUE_CHUNK: usize = 3 << 10;
 pub(super) async fn listing(out: &mut Writer, revision: u64, entries: &[(String, KvEntry)], more: bool) {
     out.text(format_args!(r#"{{"revision":{revision},"entries":["#));
     for (index, (key, entry)) in entries.iter().enumerate() {
-        out.text(if index > 0 { "," } else { "" });
+        out.raw(if index > 0 { "," } else { "" });
         key_body(out, key, entry).await;
         out.send_if_full().await;
     }
@@ -38,19 +37,18 @@ pub(super) async fn changes(out: &mut Writer, revision: u64, events: &[KvEvent])
 
 /// Writes a [`KeyBody`](crate::api::KeyBody).
 async fn key_body(out: &mut Writer, key: &str, entry: &KvEntry) {
-    out.text(r#"{"key":"#);
-    out.json(key);
-    out.text(r#","value_base64":""#);
+    out.raw(r#"{"key":"#);
+    out.string(key);
+    out.raw(r#","value_base64":""#);
     for chunk in entry.value.chunks(VALUE_CHUNK) {
-        out.text(BASE64.encode(chunk));
+        out.base64(chunk);
         out.send_if_full().await;
     }
-    out.text(format_args!(
-        r#"","create_revision":{},"mod_revision":{},"version":{}"#,
-        entry.create_revision, entry.mod_revision, entry.version
-    ));
+    out.field(r#"","create_revision":"#, &entry.create_revision);
+    out.field(r#","mod_revision":"#, &entry.mod_revision);
+    out.field(r#","version":"#, &entry.version);
     if let Some(lease) = entry.lease {
-        out.text(format_args!(r#","lease":{}"#, lease.0));
+        out.field(r#","lease":"#, &lease.0);
     }
-    out.text('}');
+    out.raw("}");
 }

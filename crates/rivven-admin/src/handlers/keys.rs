@@ -17,7 +17,7 @@ use super::{Call, Rules, key_json, listing, operation::operation, partitions::ch
 use crate::{
     api::{APPLIED_INDEX_HEADER, ChangedBody, ListingBody, REVISION_HEADER, SessionBody, schema::Raw},
     conditions::{Revisions, not_met, tag},
-    error::{Answer, ApiError, BYTES, ok, plain},
+    error::{Answer, ApiError, BYTES, JSON, ok, plain},
     pieces::Writer,
     query::{bad_parameter, field::parameters},
 };
@@ -28,6 +28,11 @@ pub(super) const DEFAULT_LIST: u16 = 100;
 pub(super) const MAX_LIST: u16 = 1_000;
 /// Maximum size of the keys and values in one listing: 4 MiB. A listing always has at least one entry.
 pub(super) const MAX_LIST_BYTES: usize = 4 << 20;
+/// Size of keys and values up to which a listing is written whole, in about a millisecond. Pieces cost a task, and a
+/// change of threads for each.
+const WHOLE_LIST_BYTES: usize = 512 << 10;
+/// Usual size of the JSON of an entry without its key and value.
+const ENTRY_BYTES: usize = 100;
 /// Default time after which an unused session expires.
 const DEFAULT_SESSION_TTL_MS: u64 = 60_000;
 
@@ -133,13 +138,17 @@ async fn list(request: Keys, call: Call) -> Answer {
     let revision = found.revision;
     let more = found.more || fits < found.entries.len();
     found.entries.truncate(fits);
+    let whole_bytes = bytes / 3 * 4 + (fits + 1) * ENTRY_BYTES;
     let entries = Arc::new(found.entries);
     let write = async move |mut out: Writer| {
         key_json::listing(&mut out, revision, &entries, more).await;
         out.text('\n');
-        Ok(out.finish())
+        Ok::<_, ApiError>(out.finish())
     };
-    let mut response = listing::send(call.listings.clone(), call.caller(), write).await?;
+    let mut response = match bytes <= WHOLE_LIST_BYTES {
+        true => plain(StatusCode::OK, JSON, write(Writer::whole(whole_bytes)).await?),
+        false => listing::send(call.listings.clone(), call.caller(), write).await?,
+    };
     tag(&mut response, revision, true);
     Ok(response)
 }

@@ -1,7 +1,7 @@
 //! Converts records from and to JSON, one record at a time.
 //!
 //! A body of 1 MiB can hold 350,000 records or 500,000 headers. Decoding it all at once into a list of [`RecordBody`]
-//! or [`HeaderBody`] would take up to 90 times its size in memory.
+//! or [`HeaderBody`](crate::api::HeaderBody) would take up to 90 times its size in memory.
 
 use std::fmt;
 
@@ -9,15 +9,14 @@ use bytes::Bytes;
 use rivven_cluster::Position;
 use rivven_log::{Fetched, NewRecord, Record};
 use serde::{
-    Deserialize, Deserializer, Serialize, Serializer,
+    Deserialize, Deserializer,
     de::{IgnoredAny, SeqAccess, Visitor},
 };
 
-use crate::api::{HeaderBody, RecordBody};
+use crate::{api::RecordBody, pieces::Writer};
 
-/// Size limit of one page of records, counting their keys, values and headers. Only a page with a single record may be
-/// larger.
-pub(super) const PAGE_BYTES: usize = 256 << 10;
+/// Usual size of the JSON of a record without its key, value and headers.
+const RECORD_BYTES: usize = 96;
 
 /// Parsed form of an [`AppendBody`](crate::api::AppendBody). Each record is validated as soon as it is parsed.
 #[derive(Deserialize)]
@@ -67,56 +66,69 @@ impl<'de> Visitor<'de> for CheckedRecords {
     }
 }
 
-/// Page of records that serializes like a [`RecordsBody`](crate::api::RecordsBody). The record headers are converted to JSON
-/// one at a time, during serialization.
-#[derive(Serialize)]
-pub(super) struct Page {
-    records: Vec<PageRecord>,
-    start: u64,
-    end: Option<u64>,
-    next_offset: u64,
-    next_epoch: u64,
+/// Writes `fetched` as a [`RecordsBody`](crate::api::RecordsBody). `from` is the position at which the read began.
+pub(super) fn page(partition: u32, from: Position, fetched: &Fetched) -> Bytes {
+    let records = &fetched.records;
+    let bytes: usize = records.iter().map(size).sum();
+    let mut out = Writer::whole(bytes + (records.len() + 1) * RECORD_BYTES);
+    out.raw(r#"{"records":["#);
+    for (index, record) in records.iter().enumerate() {
+        out.raw(if index > 0 { "," } else { "" });
+        write_record(&mut out, partition, record);
+    }
+    let next = records.last().map_or(from, Record::position_after);
+    out.field(r#"],"start":"#, &fetched.start);
+    out.field(r#","end":"#, &fetched.end);
+    out.field(r#","next_offset":"#, &next.offset);
+    out.field(r#","next_epoch":"#, &next.epoch.0);
+    out.raw("}\n");
+    out.finish()
 }
 
-#[derive(Serialize)]
-struct PageRecord {
-    #[serde(flatten)]
-    without_headers: RecordBody,
-    #[serde(serialize_with = "headers", skip_serializing_if = "Vec::is_empty")]
-    headers: Vec<(String, Bytes)>,
+/// Writes a [`RecordBody`].
+fn write_record(out: &mut Writer, partition: u32, record: &Record) {
+    out.field(r#"{"partition":"#, &partition);
+    out.field(r#","offset":"#, &record.offset);
+    out.field(r#","epoch":"#, &record.epoch.0);
+    out.field(r#","time_ms":"#, &record.time_ms);
+    if let Some(time_ms) = record.producer_time_ms {
+        out.field(r#","producer_time_ms":"#, &time_ms);
+    }
+    if let Some(key) = &record.key {
+        write_bytes(out, "key", key);
+    }
+    if !(record.is_tombstone && record.value.is_empty()) {
+        write_bytes(out, "value", &record.value);
+    }
+    for (index, (name, value)) in record.headers.iter().enumerate() {
+        out.raw(if index > 0 { "," } else { r#","headers":["# });
+        out.raw(r#"{"name":"#);
+        out.string(name);
+        write_bytes(out, "value", value);
+        out.raw("}");
+    }
+    if !record.headers.is_empty() {
+        out.raw("]");
+    }
+    if record.is_tombstone {
+        out.raw(r#","is_tombstone":true"#);
+    }
+    out.raw("}");
 }
 
-fn headers<S: Serializer>(headers: &[(String, Bytes)], out: S) -> Result<S::Ok, S::Error> {
-    out.collect_seq(headers.iter().map(HeaderBody::new))
-}
-
-impl Page {
-    /// Builds a page from the first records of `fetched`. `from` is the position at which the read began.
-    ///
-    /// The page has at most `limit` records. The page exceeds [`PAGE_BYTES`] only if it consists of a single record.
-    pub(super) fn new(partition: u32, from: Position, fetched: Fetched, limit: usize) -> Self {
-        let mut records = Vec::new();
-        let mut next = from;
-        let mut bytes = 0;
-        for mut record in fetched.records.into_iter().take(limit) {
-            bytes += size(&record);
-            if bytes > PAGE_BYTES && !records.is_empty() {
-                break;
-            }
-            next = record.position_after();
-            let headers = std::mem::take(&mut record.headers);
-            let without_headers = RecordBody::new(partition, &record);
-            records.push(PageRecord {
-                without_headers,
-                headers,
-            });
+/// Writes the further field `name` if `bytes` are text, and otherwise `name_base64`.
+fn write_bytes(out: &mut Writer, name: &str, bytes: &[u8]) {
+    out.raw(",\"");
+    out.raw(name);
+    match std::str::from_utf8(bytes) {
+        Ok(text) => {
+            out.raw("\":");
+            out.string(text);
         }
-        Self {
-            records,
-            start: fetched.start,
-            end: fetched.end,
-            next_offset: next.offset,
-            next_epoch: next.epoch.0,
+        Err(_) => {
+            out.raw("_base64\":\"");
+            out.base64(bytes);
+            out.raw("\"");
         }
     }
 }

@@ -6,19 +6,20 @@ mod producer;
 
 use std::time::Duration;
 
+use hyper::StatusCode;
 use rivven_cluster::{LeaderEpoch, Position, transport::admission::idle};
-use rivven_log::LogClient;
+use rivven_log::{Fetched, LogClient, Record};
 use rivven_types::codes;
 
 use super::{
     Api, Call,
     long_poll::Wait,
     operation::operation,
-    record_json::{PAGE_BYTES, Page, size},
+    record_json::{page, size},
 };
 use crate::{
     api::{DeletedRecordsBody, RecordsBody},
-    error::{Answer, ApiError, ok},
+    error::{Answer, ApiError, JSON, plain},
     query::{
         bad_parameter,
         date::{checked_ms, date_ms},
@@ -31,6 +32,13 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Default and maximum number of records in one read. The limit bounds the size of the JSON response.
 const MAX_RECORDS: usize = 10_000;
+
+/// Size of a read. A page has the whole batches that the read returns, which may be one of 1 MiB: the rest of a batch
+/// would be read and sent between the nodes again.
+const PAGE_BYTES: usize = 256 << 10;
+
+/// Memory of the records that a long poll may hold without a reservation.
+const UNRESERVED_BYTES: usize = 16 << 10;
 
 pub(super) fn client(api: &Api) -> LogClient {
     LogClient::from(&api.cluster).with_timeout(TIMEOUT)
@@ -99,7 +107,8 @@ async fn read(request: ReadRecords, call: Call) -> Answer {
         .limit
         .map_or(MAX_RECORDS, |limit| MAX_RECORDS.min(limit as usize));
     let wait = Wait::of(request.wait_ms);
-    let log = client(&call).partition(&request.topic, request.partition).await?;
+    let handles = append::handles(&call, &request.topic).await?;
+    let log = handles.partition(request.partition).await?;
     let from = match (request.offset, request.moment.time_ms()?) {
         (Some(offset), None) => Position::new(epoch, offset),
         (None, Some(time_ms)) => Position::new(Position::EMPTY.epoch, log.offset_at_time(time_ms).await?),
@@ -108,23 +117,35 @@ async fn read(request: ReadRecords, call: Call) -> Answer {
     };
     let mut fetched = log.read_after(from, PAGE_BYTES, Duration::ZERO).await?;
     if fetched.records.is_empty() && !wait.is_zero() {
-        // Read twice. This first read only waits until new records exist, and its result is discarded. The second
-        // read, below, fetches the records.
-        //
-        // Thousands of long polls may wake at once, so a poll must reserve memory before it fetches records. `idle`
-        // releases this request's reservation during the wait, and restores it before the second read.
-        let news = async { Ok(log.read_after(from, 0, Duration::MAX).await.map(drop)) };
-        if idle(wait.until(&call, Box::pin(news)))
-            .await?
-            .transpose()?
-            .is_some()
-        {
-            fetched = log.read_after(from, PAGE_BYTES, Duration::ZERO).await?;
-        }
+        // Thousands of long polls may wake at once, so a poll must reserve memory for its records. `idle` releases this
+        // request's reservation during the wait, and restores it afterwards. The wait keeps only a few small records.
+        // Others are read again.
+        let news = async {
+            let read = log.read_after(from, UNRESERVED_BYTES / 4, Duration::MAX).await;
+            Ok(read.map(|fetched| Some(fetched).filter(is_small)))
+        };
+        fetched = match idle(wait.until(&call, Box::pin(news))).await?.transpose()? {
+            Some(Some(small)) => small,
+            Some(None) => log.read_after(from, PAGE_BYTES, Duration::ZERO).await?,
+            None => fetched,
+        };
     }
-    let bytes = fetched.records.iter().take(limit).map(size).sum();
-    let encode = move || ok(&Page::new(request.partition, from, fetched, limit));
+    fetched.records.truncate(limit);
+    let bytes = fetched.records.iter().map(size).sum();
+    let encode = move || {
+        Ok(plain(
+            StatusCode::OK,
+            JSON,
+            page(request.partition, from, &fetched),
+        ))
+    };
     call.workers.run(bytes, encode).await
+}
+
+fn is_small(fetched: &Fetched) -> bool {
+    let memory =
+        |record: &Record| size_of::<Record>() + size_of_val(record.headers.as_slice()) + size(record);
+    fetched.records.iter().map(memory).sum::<usize>() <= UNRESERVED_BYTES
 }
 
 operation! {

@@ -401,9 +401,29 @@ async fn the_largest_numbers_of_records_stay_within_the_memory_and_a_page_within
         b"",
     );
     let page: rivven_admin::internal::RecordsBody = serde_json::from_value(page).unwrap();
-    assert_eq!(page.records.len(), 2);
-    assert_eq!(page.next_offset, first.as_u64().unwrap() + 2);
+    assert_eq!(page.records.len(), 9, "a page has the whole batch");
+    assert_eq!(page.next_offset, first.as_u64().unwrap() + 9);
     assert_eq!(page.records[1].headers[0].value.as_deref(), Some("b"));
+    a_page_shows_records_as_they_were_sent(&node);
+}
+
+fn a_page_shows_records_as_they_were_sent(node: &Node) {
+    let headers = json!([{"name": "\"", "value": ""}, {"name": "b", "value_base64": "/w=="}]);
+    let sent = json!([
+        {"partition": 1, "key": "é", "value": format!("{}\\\n", "x".repeat(300)), "producer_time_ms": 7},
+        {"partition": 1, "key_base64": "/w==", "value_base64": "/v8=", "headers": headers},
+        {"partition": 1, "key": "", "is_tombstone": true},
+    ]);
+    let batch = json!({"records": sent}).to_string();
+    let first = node.ok(&node.admin, "POST /v1/records/t", batch.as_bytes())["records"][0]["offset"].clone();
+    let read = format!("GET /v1/records/t?partition=1&offset={first}");
+    let mut records = node.ok(&node.admin, &read, b"")["records"].take();
+    for record in records.as_array_mut().unwrap() {
+        for added in ["offset", "epoch", "time_ms"] {
+            assert!(record.as_object_mut().unwrap().remove(added).unwrap().is_u64());
+        }
+    }
+    assert_eq!(records, sent);
 }
 
 #[tokio::test(flavor = "multi_thread")]

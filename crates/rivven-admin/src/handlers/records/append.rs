@@ -100,7 +100,7 @@ async fn append(AppendRecords { topic, body }: AppendRecords, call: Call) -> Res
 }
 
 /// Handles to the partitions of `topic`, which all requests share.
-async fn handles(api: &Api, topic: &str) -> Result<Producer, LogError> {
+pub(super) async fn handles(api: &Api, topic: &str) -> Result<Producer, LogError> {
     let partitions = api.cluster.partitions();
     let id = partitions.assignments().topic(topic).map(|topic| topic.id);
     if let Some(known) = id.and_then(|id| api.producers.get(id)) {
