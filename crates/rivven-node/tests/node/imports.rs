@@ -14,6 +14,7 @@ async fn imports_store_everything_once_and_a_blocked_pipe_does_not_keep_a_consum
     noted_progress(&shell);
     saved_text(&shell);
     copied_keys(&shell);
+    many_keys(&shell);
     keys_of_consul(&shell);
     #[cfg(unix)]
     blocked_pipe(&shell).await;
@@ -147,6 +148,26 @@ fn copied_keys(shell: &Shell) {
         "0 created, 1 equal, 1 overwritten\n"
     );
     assert_eq!(shell.app("kv export x/", b"").replace("x/", ""), exported);
+}
+
+fn many_keys(shell: &Shell) {
+    let import = |numbers: &[u32], value: &str| {
+        let line = |number| format!("{{\"key\":\"many/{number:04}\",\"value\":\"{value}\"}}\n");
+        let input: String = numbers.iter().map(line).collect();
+        shell.app("kv import - --existing overwrite", input.as_bytes())
+    };
+    let all = Vec::from_iter(0..1_200);
+    assert_eq!(import(&all, "a"), "1200 created, 0 equal, 0 overwritten\n");
+    let listed = shell.app("kv list many/ --limit 2000 --json", b"");
+    let revision = |line| serde_json::from_str::<serde_json::Value>(line).unwrap()["mod_revision"].as_u64();
+    let revisions = std::collections::BTreeSet::from_iter(listed.lines().map(revision));
+    assert_eq!(revisions.len(), 10, "128 keys share a transaction");
+    // These keys are too far apart for the read of a range.
+    assert_eq!(
+        import(&[0, 500, 1_199, 1_300], "b"),
+        "1 created, 0 equal, 3 overwritten\n"
+    );
+    assert_eq!(import(&all, "a"), "0 created, 1197 equal, 3 overwritten\n");
 }
 
 fn keys_of_consul(shell: &Shell) {

@@ -1,14 +1,20 @@
 //! `rivven-node kv import`.
 
+mod compare;
+
 use std::{fs::File, io, path::PathBuf};
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use rivven_cluster::{Consistency, Kv, Swap};
+use rivven_cluster::{
+    Kv, KvTxn,
+    keys::{KvCompare, KvOp},
+};
 use rivven_types::codes;
 use serde_json::json;
 
+use self::compare::{Change, compare, first_changed};
 use super::{
     connection::{ConnectArgs, with_kv},
     dump::{Dump, OWN_KEYS},
@@ -27,8 +33,14 @@ const MAX_INPUT_BYTES: u64 = 1 << 30;
 /// Maximum number of invalid keys that are named.
 const MAX_NAMED: usize = 100;
 
-/// Maximum number of reads or writes in flight.
-const AT_ONCE: usize = 32;
+/// Maximum number of keys in a transaction. Every cluster allows so many.
+const TXN_KEYS: usize = 128;
+
+/// Maximum size of the keys and values in a transaction, unless it has only one key.
+const TXN_BYTES: usize = 512 << 10;
+
+/// Maximum number of transactions in flight.
+const TXNS_AT_ONCE: usize = 16;
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArgs {
@@ -71,14 +83,6 @@ enum Existing {
     Overwrite,
 }
 
-/// Imported key that the cluster either lacks, or has with a different value.
-struct Change<'a> {
-    key: &'a str,
-    value: &'a [u8],
-    /// Revision of the key's current value in the cluster, or `None` for a new key.
-    replaces: Option<u64>,
-}
-
 pub(super) fn run(args: &ImportArgs, out: &mut Output) -> Result<(), Failure> {
     let dump = read(args).map_err(|cause| {
         let cause = format!("cannot import {}: {cause}", args.file.display());
@@ -99,7 +103,7 @@ pub(super) fn run(args: &ImportArgs, out: &mut Output) -> Result<(), Failure> {
     check(&dump, args)?;
     args.connection.announce();
     let changes = block_on(with_kv(&args.connection, async |kv| {
-        let changes = compare(&kv, &dump).await?;
+        let changes = compare(&kv, dump.entries()).await?;
         let is_overwriting =
             args.existing == Existing::Overwrite && changes.iter().any(|change| change.replaces.is_some());
         if is_overwriting && !args.empty_values && dump.has_only_empty_values() {
@@ -195,21 +199,6 @@ fn read(args: &ImportArgs) -> Result<Dump, String> {
     )
 }
 
-async fn compare<'a>(kv: &Kv, dump: &'a Dump) -> Result<Vec<Change<'a>>, Failure> {
-    let reads = stream::iter(dump.entries())
-        .map(|(key, value)| async move { (key, value, kv.get(key, Consistency::Linearizable).await) });
-    let mut reads = reads.buffered(AT_ONCE);
-    let mut changes = Vec::new();
-    while let Some((key, value, entry)) = reads.next().await {
-        let entry = entry?;
-        if entry.as_ref().is_none_or(|entry| entry.value != value) {
-            let replaces = entry.map(|entry| entry.mod_revision);
-            changes.push(Change { key, value, replaces });
-        }
-    }
-    Ok(changes)
-}
-
 /// Writes each key only if it has not changed since it was compared with the input, so that no concurrent write is
 /// lost. An interrupted import can be repeated, and then writes the remaining keys.
 async fn write(kv: &Kv, changes: &[Change<'_>], existing: Existing) -> Result<(), Failure> {
@@ -226,21 +215,69 @@ async fn write(kv: &Kv, changes: &[Change<'_>], existing: Existing) -> Result<()
     let wanted = changes
         .iter()
         .filter(|change| change.replaces.is_none() || existing == Existing::Overwrite);
-    let writes = stream::iter(wanted).map(|change| async move {
-        let swap = kv
-            .swap(
-                change.key,
-                change.replaces,
-                Some(Bytes::copy_from_slice(change.value)),
-            )
-            .await?;
-        if matches!(swap, Swap::Done { .. }) {
-            return Ok(());
-        }
-        let cause = format!("the key {} was changed meanwhile", change.key);
-        let remedy = "stop the program that writes it";
-        Err(Failure::new(codes::IMPORT_CONFLICT, cause).with_remedy(remedy))
-    });
-    let written = writes.buffer_unordered(AT_ONCE).try_collect::<()>().await;
+    let writes = stream::iter(batches(wanted)).map(|batch| write_batch(kv, batch));
+    let written = writes.buffer_unordered(TXNS_AT_ONCE).try_collect::<()>().await;
     written.map_err(|failure| failure.after("the import is incomplete, and continues if you repeat it: "))
+}
+
+/// Splits `changes` into those of single transactions.
+fn batches<'a>(changes: impl Iterator<Item = &'a Change<'a>>) -> impl Iterator<Item = Vec<&'a Change<'a>>> {
+    // A key is in the transaction twice: in its condition, and in its put.
+    let size = |change: &Change<'_>| 2 * change.key.len() + change.value.len();
+    let mut changes = changes.peekable();
+    std::iter::from_fn(move || {
+        let first = changes.next()?;
+        let mut bytes = size(first);
+        let mut batch = vec![first];
+        while batch.len() < TXN_KEYS
+            && let Some(next) = changes.next_if(|next| bytes + size(next) <= TXN_BYTES)
+        {
+            bytes += size(next);
+            batch.push(next);
+        }
+        Some(batch)
+    })
+}
+
+async fn write_batch(kv: &Kv, batch: Vec<&Change<'_>>) -> Result<(), Failure> {
+    let txn = batch.iter().fold(KvTxn::new(), |txn, change| {
+        let is_unchanged = match change.replaces {
+            Some(revision) => KvCompare::mod_revision(change.key, revision),
+            None => KvCompare::absent(change.key),
+        };
+        let put = KvOp::put(change.key, Bytes::copy_from_slice(change.value));
+        txn.when(is_unchanged).then(put)
+    });
+    if kv.txn(txn).await?.succeeded {
+        return Ok(());
+    }
+    let cause = match first_changed(kv, &batch).await {
+        Some(key) => format!("the key {key} was changed meanwhile"),
+        None => "a key was changed meanwhile".to_owned(),
+    };
+    Err(Failure::new(codes::IMPORT_CONFLICT, cause).with_remedy("stop the program that writes it"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transaction_is_limited_by_the_number_and_the_size_of_its_keys() {
+        let value = vec![0; 1 << 20];
+        let lengths = |sizes: &[usize]| {
+            let change = |size: &usize| Change {
+                key: "k",
+                value: &value[..*size],
+                replaces: None,
+            };
+            let changes = Vec::from_iter(sizes.iter().map(change));
+            Vec::from_iter(batches(changes.iter()).map(|batch| batch.len()))
+        };
+        assert_eq!(lengths(&[1; 300]), [128, 128, 44]);
+        assert_eq!(
+            lengths(&[1, 1 << 20, 200 << 10, 200 << 10, 200 << 10]),
+            [1, 1, 2, 1]
+        );
+    }
 }
