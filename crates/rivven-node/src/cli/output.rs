@@ -3,6 +3,7 @@
 
 mod escape;
 mod list;
+mod plain;
 pub(crate) mod progress;
 pub(crate) mod sizes;
 mod style;
@@ -30,6 +31,9 @@ const FORMAT_VERSION: u32 = 1;
 
 /// Longest word that a narrow table keeps in one line, in characters.
 const MAX_WHOLE_WORD: usize = 40;
+
+/// Size from which the text that [`Output::together`] holds back is written: that of a pipe on Linux.
+const MAX_HELD_BYTES: usize = 64 << 10;
 
 /// Format of the results of commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -91,6 +95,10 @@ pub(crate) struct Output {
     is_answered: bool,
     /// Whether lines hold keys, values or records, in which the name of the program is not replaced.
     prints_data: bool,
+    /// Text that is not written yet.
+    held: Vec<u8>,
+    /// True inside [`Self::together`].
+    holds: bool,
     lost: Option<io::Error>,
 }
 
@@ -113,6 +121,8 @@ impl Output {
             fields: Map::new(),
             is_answered: false,
             prints_data: false,
+            held: Vec::new(),
+            holds: false,
             lost: None,
         }
     }
@@ -154,12 +164,21 @@ impl Output {
         }
     }
 
-    /// Writes `parts` unchanged, and flushes them.
-    pub(crate) fn raw(&mut self, parts: &[&[u8]]) {
-        self.write(|stdout| stdout.write_all(&parts.concat()));
+    /// Runs `print`, and joins its many short writes into few system calls. Afterwards all is written, or lost.
+    pub(crate) fn together<T>(&mut self, print: impl FnOnce(&mut Self) -> T) -> T {
+        self.holds = true;
+        let result = print(self);
+        self.holds = false;
+        self.flush();
+        result
     }
 
-    /// Writes a line and flushes it. With `-o json`, keeps it for the end.
+    /// Writes `parts` unchanged.
+    pub(crate) fn raw(&mut self, parts: &[&[u8]]) {
+        self.write(|stdout| parts.iter().try_for_each(|part| stdout.write_all(part)));
+    }
+
+    /// Writes a line. With `-o json`, keeps it for the end.
     pub(crate) fn line(&mut self, text: impl fmt::Display) {
         if self.is_json() {
             self.messages.push(text.to_string());
@@ -206,6 +225,17 @@ impl Output {
     pub(crate) fn table(&mut self, table: Table) {
         let table = self.fitted(table);
         self.line(table);
+    }
+
+    /// Like [`Self::table`], for many rows. A header is the first of the `rows`.
+    pub(crate) fn rows<const N: usize>(&mut self, rows: Vec<[String; N]>) {
+        let must_fit = self.terminal && !self.is_wide();
+        if !must_fit && let Some(text) = plain::laid_out(&rows) {
+            return self.line(text);
+        }
+        let mut table = table([]);
+        table.add_rows(rows);
+        self.table(table);
     }
 
     /// Table that fits the terminal, unless it is to have all columns.
@@ -268,11 +298,21 @@ impl Output {
         }
     }
 
-    fn write(&mut self, write: impl FnOnce(&mut io::StdoutLock<'_>) -> io::Result<()>) {
+    fn write(&mut self, write: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) {
         if self.lost.is_none() {
-            let mut stdout = io::stdout().lock();
-            self.lost = write(&mut stdout).and_then(|()| stdout.flush()).err();
+            self.lost = write(&mut self.held).err();
         }
+        if !self.holds || self.held.len() >= MAX_HELD_BYTES {
+            self.flush();
+        }
+    }
+
+    fn flush(&mut self) {
+        if self.lost.is_none() && !self.held.is_empty() {
+            let mut stdout = io::stdout().lock();
+            self.lost = stdout.write_all(&self.held).and_then(|()| stdout.flush()).err();
+        }
+        self.held.clear();
     }
 
     /// First write error, if any.

@@ -18,7 +18,7 @@ use crate::cli::{
 };
 
 /// Maximum number of keys that one read fetches.
-const PAGE_KEYS: usize = 1_000;
+const PAGE_KEYS: usize = 10_000;
 
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
@@ -56,17 +56,16 @@ pub(super) fn run(args: &ExportArgs, out: &mut Output) -> Result<(), Failure> {
                 .page(&range, revision, PAGE_KEYS, Consistency::Linearizable)
                 .await?;
             revision = Some(page.revision);
-            for (key, entry) in page
-                .entries
-                .iter()
-                .filter(|(key, _)| wants_own || !key.starts_with(OWN_KEYS))
-            {
-                if entry.lease.is_some() {
-                    leased += 1;
-                } else if let Some(line) = lines.push(key, &entry.value) {
-                    out.json_line(&line);
+            let entries = page.entries.iter();
+            out.together(|out| {
+                for (key, entry) in entries.filter(|(key, _)| wants_own || !key.starts_with(OWN_KEYS)) {
+                    if entry.lease.is_some() {
+                        leased += 1;
+                    } else if let Some(line) = lines.push(key, &entry.value) {
+                        out.json_line(&line);
+                    }
                 }
-            }
+            });
             match page.entries.last() {
                 Some((last, _)) if page.more && !out.is_lost() => range = range.after(last),
                 Some(_) | None => return Ok(()),
@@ -101,12 +100,14 @@ fn export_backup(path: &Path, args: &ExportArgs, out: &mut Output) -> Result<(),
     lacks.iter().for_each(|lack| remark(&format!("warning: {lack}")));
     let mut count = 0_u64;
     let mut lines = Lines::default();
-    for (key, value) in user_keys(&content, &args.prefix) {
-        if let Some(line) = lines.push(key, value) {
-            out.json_line(&line);
+    out.together(|out| {
+        for (key, value) in user_keys(&content, &args.prefix) {
+            if let Some(line) = lines.push(key, value) {
+                out.json_line(&line);
+            }
+            count += 1;
         }
-        count += 1;
-    }
+    });
     if let Some(line) = lines.finish() {
         out.json_line(&line);
     }

@@ -1,7 +1,6 @@
 //! `rivven-node kv list`: prints the keys of one revision page by page, so that its memory does not grow with them.
 
 use clap::Args;
-use comfy_table::Table;
 use rivven_admin::internal::{KeyBody, ListingBody};
 use rivven_cluster::{
     Consistency, KvEntry,
@@ -12,11 +11,11 @@ use serde::Serialize;
 
 use super::{
     connection::{ConnectArgs, with_kv},
-    read::{add_entries, entry_table},
+    read::{COLUMNS, entry_row},
 };
 use crate::cli::{
     failure::Failure,
-    output::{Output, printable, remark, table},
+    output::{Output, printable, remark},
     runtime::block_on,
 };
 
@@ -107,11 +106,11 @@ pub(super) fn list(args: &ListArgs, out: &mut Output) -> Result<(), Failure> {
                 .filter(|_| page.more && page.entries.len() < left);
             let bodies = page.entries.iter().map(|(key, entry)| args.body(key, entry));
             if args.json {
-                bodies.for_each(|body| out.json_line(&body));
+                out.together(|out| bodies.for_each(|body| out.json_line(&body)));
             } else if out.is_json() {
                 out.json_page(&without_entries(&page), (count, bodies), next.is_none());
             } else if args.keys_only {
-                page.entries.iter().for_each(|(key, _)| out.line(printable(key)));
+                out.together(|out| page.entries.iter().for_each(|(key, _)| out.line(printable(key))));
             } else {
                 rows.add(&page, out);
             }
@@ -147,32 +146,37 @@ const fn without_entries(page: &KvListing) -> ListingBody {
 
 /// Part of the table that is not printed yet.
 struct Rows {
-    table: Table,
+    rows: Vec<[String; 4]>,
+    /// Number of keys in `rows`, which may begin with the header.
+    keys: usize,
     bytes: usize,
 }
 
 impl Rows {
     fn new() -> Self {
         Self {
-            table: entry_table(&[], false),
+            rows: vec![COLUMNS.map(String::from)],
+            keys: 0,
             bytes: 0,
         }
     }
 
     fn add(&mut self, page: &KvListing, out: &mut Output) {
-        for entry in &page.entries {
-            if self.table.row_count() >= TABLE_ROWS || self.bytes >= TABLE_BYTES {
-                out.table(std::mem::replace(&mut self.table, table([])));
+        for (key, entry) in &page.entries {
+            if self.keys >= TABLE_ROWS || self.bytes >= TABLE_BYTES {
+                out.rows(std::mem::take(&mut self.rows));
+                self.keys = 0;
                 self.bytes = 0;
             }
-            add_entries(&mut self.table, std::slice::from_ref(entry), out.is_wide());
-            self.bytes += if out.is_wide() { entry.1.value.len() } else { 0 };
+            self.rows.push(entry_row(key, entry, out.is_wide()));
+            self.keys += 1;
+            self.bytes += if out.is_wide() { entry.value.len() } else { 0 };
         }
     }
 
     /// Prints the rest of a table of `count` keys, whose last page is `page`.
     fn finish(self, page: &KvListing, count: usize, out: &mut Output) {
-        out.table(self.table);
+        out.rows(self.rows);
         out.line("");
         let revision = page.revision;
         let keys = if count == 1 { "key" } else { "keys" };

@@ -72,24 +72,25 @@ pub(super) fn get(args: &GetArgs, out: &mut Output) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Header of a table of keys.
+pub(super) const COLUMNS: [&str; 4] = ["KEY", "VALUE", "REVISION", "VERSION"];
+
 /// Table of keys with their values, which are whole if `is_wide`.
 pub(super) fn entry_table(entries: &[(String, KvEntry)], is_wide: bool) -> Table {
-    let mut table = table(["KEY", "VALUE", "REVISION", "VERSION"]);
-    add_entries(&mut table, entries, is_wide);
+    let mut table = table(COLUMNS);
+    table.add_rows(entries.iter().map(|(key, entry)| entry_row(key, entry, is_wide)));
     table
 }
 
-/// Adds rows to a table like [`entry_table`].
-pub(super) fn add_entries(table: &mut Table, entries: &[(String, KvEntry)], is_wide: bool) {
+/// Row of a table like [`entry_table`].
+pub(super) fn entry_row(key: &str, entry: &KvEntry, is_wide: bool) -> [String; 4] {
     let longest = if is_wide { usize::MAX } else { MAX_SHOWN_CHARS };
-    for (key, entry) in entries {
-        table.add_row([
-            printable(key),
-            shown_up_to(longest, &entry.value),
-            entry.mod_revision.to_string(),
-            entry.version.to_string(),
-        ]);
-    }
+    [
+        printable(key),
+        shown_up_to(longest, &entry.value),
+        entry.mod_revision.to_string(),
+        entry.version.to_string(),
+    ]
 }
 
 pub(super) async fn watch(args: WatchArgs, out: &mut Output) -> Result<(), Failure> {
@@ -136,15 +137,17 @@ pub(crate) fn shown(value: &[u8]) -> String {
 }
 
 fn shown_up_to(longest: usize, value: &[u8]) -> String {
+    let is_plain = value
+        .iter()
+        .fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
     let text = std::str::from_utf8(value)
         .ok()
-        .filter(|text| !text.contains(is_unprintable));
+        .filter(|text| is_plain || !text.contains(is_unprintable));
     match text {
-        Some(text) if text.chars().count() <= longest => text.to_owned(),
-        Some(text) => {
-            let begin: String = text.chars().take(longest).collect();
-            format!("{begin}… ({} bytes)", value.len())
-        }
+        Some(text) => match text.char_indices().nth(longest) {
+            Some((end, _)) => format!("{}… ({} bytes)", text.split_at(end).0, value.len()),
+            None => text.to_owned(),
+        },
         None => format!("({} bytes)", value.len()),
     }
 }

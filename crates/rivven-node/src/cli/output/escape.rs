@@ -34,13 +34,22 @@ pub(super) fn printable_styled(text: &str) -> String {
 
 fn printable_except(text: &str, kept: &[&str]) -> String {
     let mut printable = String::with_capacity(text.len());
-    for (at, char) in text.char_indices() {
-        let begins_here = |kept: &&str| text.split_at(at).1.starts_with(kept);
-        if is_unprintable(char) && !kept.iter().any(begins_here) {
+    let mut rest = text;
+    loop {
+        let plain = rest
+            .bytes()
+            .take_while(|byte| matches!(byte, b' '..=b'~'))
+            .count();
+        let (plain, others) = rest.split_at(plain);
+        printable.push_str(plain);
+        let mut chars = others.chars();
+        let Some(char) = chars.next() else { break };
+        if is_unprintable(char) && !kept.iter().any(|kept| others.starts_with(kept)) {
             printable.extend(char.escape_unicode());
         } else {
             printable.push(char);
         }
+        rest = chars.as_str();
     }
     printable
 }
@@ -51,7 +60,8 @@ fn printable_except(text: &str, kept: &[&str]) -> String {
 /// can occur only inside JSON strings, so it is always valid to escape them.
 pub(super) fn printable_json(json: String) -> String {
     let needs_escape = |char: char| char > '~' && is_unprintable(char);
-    if !json.contains(needs_escape) {
+    let is_plain = json.is_ascii() && !json.contains('\x7f');
+    if is_plain || !json.contains(needs_escape) {
         return json;
     }
     let mut printable = String::with_capacity(json.len());

@@ -9,7 +9,7 @@ use futures_util::{
 };
 use rivven_admin::internal::RecordBody;
 use rivven_cluster::{Client, Position, TopicId};
-use rivven_consumer::{ConsumeError, Consumer, ConsumerOptions, OutOfRange, StartAt};
+use rivven_consumer::{BatchConsumer, ConsumeError, ConsumerOptions, Delivery, Event, OutOfRange, StartAt};
 use rivven_group::{Groups, PartitionId};
 use rivven_log::{LogClient, LogError, PartitionLog, Reader, Record};
 use rivven_types::codes;
@@ -31,9 +31,12 @@ use crate::{
     signal::Stop,
 };
 
-/// Interval at which `consume --group --exit` checks whether the group's offsets have reached the ends of the
-/// partitions.
+/// Interval at which `consume --group --exit` checks whether other members have brought the group's offsets to the ends
+/// of their partitions.
 const END_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Most records that a member of a group prints at once. It hands over no partition while a slow reader takes them.
+const GROUP_BATCH: usize = 64;
 
 /// Threshold for detecting a forgotten `@` in `--until`. An offset of at least this value may be meant as a timestamp.
 /// As a Unix time in seconds, the value is a date in 2001.
@@ -352,11 +355,8 @@ async fn alone(client: &Client, mut sources: Sources, printer: &mut Printer<'_>)
         let Some(Source { topic, end, .. }) = sources.get(&key) else {
             continue;
         };
-        if !records
-            .iter()
-            .filter(|record| record.offset < *end)
-            .all(|record| printer.print(topic, key.1, record))
-        {
+        let wanted = records.iter().filter(|record| record.offset < *end);
+        if !printer.print(wanted.map(|record| (topic.as_str(), key.1, record))) {
             break;
         }
         if records.last().is_some_and(|last| last.offset + 1 >= *end) {
@@ -380,10 +380,12 @@ async fn in_group(
     stop: &mut Stop,
 ) -> Result<(), Failure> {
     let args = printer.args;
-    let mut consumer = Consumer::join(client, group, &args.topics, options(args)?).await?;
+    let mut consumer = BatchConsumer::join(client, group, &args.topics, options(args)?).await?;
     let group = Groups::from(client).group(group).map_err(ConsumeError::from)?;
     let mut checks = interval(END_INTERVAL);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // Ends of the partitions in which the group's offset is before the end.
+    let mut ends: BTreeMap<_, _> = sources.iter().map(|(key, source)| (*key, source.end)).collect();
     let consumed = loop {
         tokio::select! {
             biased;
@@ -394,21 +396,54 @@ async fn in_group(
                 let _ = consumer.commit().await;
                 let offsets = group.offsets().await.map_err(ConsumeError::from)?;
                 let offset = |(topic, number)| offsets.get(&PartitionId::of(topic, number)).map(|offset| offset.position);
-                if sources.iter().all(|(key, source)| offset(*key) >= Some(source.end)) {
+                let unfinished = sources.iter().filter(|(key, source)| offset(**key) < Some(source.end));
+                ends = unfinished.map(|(key, source)| (*key, source.end)).collect();
+                if ends.is_empty() {
                     break Ok(());
                 }
             }
-            message = consumer.next() => match message {
-                Ok(message) if printer.print(&message.topic, message.partition, &message.record) => {}
-                // The output is closed, so nobody may have received the last records. Leave without committing them.
-                Ok(_) if printer.out.is_lost() => return Ok(consumer.leave().await?),
-                ended => break ended.map(drop),
+            event = consumer.next(printer.left().min(GROUP_BATCH)) => match event {
+                Ok(Event::Records(batch)) => {
+                    let wants_more = printer.print(batch.iter().map(located));
+                    if printer.out.is_lost() {
+                        // Nobody may have received the last records. Leave without committing them.
+                        return Ok(consumer.leave().await?);
+                    }
+                    for delivery in batch {
+                        if ends_last_partition(&mut ends, &delivery) {
+                            checks.reset_immediately();
+                        }
+                        delivery.ack();
+                    }
+                    if !wants_more {
+                        break Ok(());
+                    }
+                }
+                Ok(_) => {}
+                Err(error) => break Err(error),
             },
         }
     };
-    // The last record is printed, so it is processed.
     let committed = consumer.commit().await;
     Ok(consumed.and(committed).and(consumer.leave().await)?)
+}
+
+/// Topic, partition and record.
+type Located<'a> = (&'a str, u32, &'a Record);
+
+fn located(delivery: &Delivery) -> Located<'_> {
+    let partition = delivery.partition();
+    (partition.topic(), partition.number(), &delivery.record)
+}
+
+/// Removes a partition from `ends` at its last record. Returns `true` if it was the last partition.
+fn ends_last_partition(ends: &mut BTreeMap<(TopicId, u32), u64>, delivery: &Delivery) -> bool {
+    let partition = delivery.partition();
+    let key = (partition.log().topic_id(), partition.number());
+    let is_last = ends
+        .get(&key)
+        .is_some_and(|end| delivery.record.offset + 1 >= *end);
+    is_last && ends.remove(&key).is_some() && ends.is_empty()
 }
 
 fn options(args: &ConsumeArgs) -> Result<ConsumerOptions, Failure> {
@@ -432,31 +467,42 @@ fn options(args: &ConsumeArgs) -> Result<ConsumerOptions, Failure> {
 }
 
 impl Printer<'_> {
-    /// Prints one record. Returns whether more records should be printed.
-    fn print(&mut self, topic: &str, partition: u32, record: &Record) -> bool {
-        if self.out.is_json() {
-            let mut body = RecordBody::new(partition, record);
-            body.topic = Some(topic.to_owned());
-            self.out.json_line(&body);
-        } else {
-            let key = self
-                .args
-                .key_separator
-                .as_ref()
-                .map(|separator| (record.key.as_deref(), separator));
-            let (key, separator) = key.map_or((None, ""), |(key, separator)| (key, separator.as_str()));
-            let key = key.unwrap_or_default();
-            let value = &record.value[..];
-            match self.out.is_terminal() {
-                // Escape control characters, so that a record cannot control the terminal.
-                true => {
-                    let [key, value] = [key, value].map(|bytes| printable(&String::from_utf8_lossy(bytes)));
-                    self.out.line(format_args!("{key}{separator}{value}"));
-                }
-                false => self.out.raw(&[key, separator.as_bytes(), value, b"\n"]),
+    /// Number of records that may still be printed.
+    fn left(&self) -> usize {
+        let left = self.args.count.map(|count| count.saturating_sub(self.printed));
+        left.and_then(|left| left.try_into().ok()).unwrap_or(usize::MAX)
+    }
+
+    /// Prints records. Returns whether more records should be printed.
+    fn print<'a>(&mut self, records: impl Iterator<Item = Located<'a>>) -> bool {
+        let records = records.take(self.left());
+        let separator = self.args.key_separator.as_deref();
+        self.out.together(|out| {
+            for record in records {
+                print_record(out, separator, record);
+                self.printed += 1;
             }
+        });
+        !self.out.is_lost() && self.left() > 0
+    }
+}
+
+/// Prints the key too if there is a `separator`.
+fn print_record(out: &mut Output, separator: Option<&str>, (topic, partition, record): Located<'_>) {
+    if out.is_json() {
+        let mut body = RecordBody::new(partition, record);
+        body.topic = Some(topic.to_owned());
+        return out.json_line(&body);
+    }
+    let key = separator.and(record.key.as_deref()).unwrap_or_default();
+    let separator = separator.unwrap_or_default();
+    let value = &record.value[..];
+    match out.is_terminal() {
+        // Escape control characters, so that a record cannot control the terminal.
+        true => {
+            let [key, value] = [key, value].map(|bytes| printable(&String::from_utf8_lossy(bytes)));
+            out.line(format_args!("{key}{separator}{value}"));
         }
-        self.printed += 1;
-        !self.out.is_lost() && Some(self.printed) != self.args.count
+        false => out.raw(&[key, separator.as_bytes(), value, b"\n"]),
     }
 }
