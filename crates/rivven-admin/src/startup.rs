@@ -3,14 +3,14 @@
 use std::{
     convert::Infallible,
     future::{Future, ready},
-    sync::{Arc, OnceLock},
+    sync::Arc,
 };
 
 use futures_util::future::BoxFuture;
 use hyper::{Request, Response, StatusCode, body::Incoming, service::Service};
 use rivven_cluster::{Check, transport::TlsServer};
 use rivven_types::codes;
-use tokio::net::TcpListener;
+use tokio::{net::TcpListener, sync::SetOnce};
 
 use crate::{
     AdminService, HealthService, MetricsRecorder,
@@ -34,7 +34,7 @@ struct Inner {
     /// Current activity of the node, for error messages.
     activity: String,
     metrics: Option<MetricsRecorder>,
-    services: OnceLock<(AdminService, HealthService)>,
+    services: SetOnce<(AdminService, HealthService)>,
 }
 
 impl Startup {
@@ -44,7 +44,7 @@ impl Startup {
         Self(Arc::new(Inner {
             activity: activity.into(),
             metrics,
-            services: OnceLock::new(),
+            services: SetOnce::new(),
         }))
     }
 
@@ -135,6 +135,12 @@ impl Service<Request<Incoming>> for Endpoint {
 impl Connect for Endpoint {
     fn connect(&self, accepted: Accepted) -> BoxFuture<'static, ()> {
         Box::pin(server::connection(accepted, self.clone()))
+    }
+
+    fn started(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            self.startup.0.services.wait().await;
+        })
     }
 
     fn tls_server(&self) -> Option<TlsServer> {

@@ -26,7 +26,8 @@ use rivven_types::{NodeId, explain};
 
 use crate::node::LocalNode;
 
-/// Interval at which [`Cluster::wait_ready`] repeats the readiness checks.
+/// Interval at which [`Cluster::wait_ready`] repeats the readiness checks. It does so at once when the node has
+/// registered, which is usually the last of them to pass.
 const READY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Handle to one node of a cluster. Clones refer to the same node.
@@ -354,6 +355,7 @@ impl Cluster {
     /// A check still fails after `timeout`.
     pub async fn wait_ready(&self, timeout: Duration) -> Result<(), NotReady> {
         let deadline = tokio::time::Instant::now() + timeout;
+        let mut changes = self.0.published.subscribe();
         loop {
             let failed: Vec<Check> = self.readiness().into_iter().filter(|check| !check.ok).collect();
             if failed.is_empty() {
@@ -365,7 +367,7 @@ impl Cluster {
                     failed,
                 });
             }
-            tokio::time::sleep(READY_INTERVAL).await;
+            let _ = tokio::time::timeout(READY_INTERVAL, changes.changed()).await;
         }
     }
 

@@ -44,6 +44,7 @@ pub async fn run(
 ) {
     let node = raft.started().await;
     let mut changes = published.subscribe();
+    let mut statuses = node.watch();
     let registrar = Registrar {
         raft,
         context,
@@ -67,6 +68,7 @@ pub async fn run(
         tokio::select! {
             biased;
             _ = changes.changed() => {}
+            _ = statuses.changed(), if status.leader.is_none() => {}
             () = context.pause(TICK) => {}
         }
     }

@@ -16,7 +16,7 @@ use rivven_transport::{CallCtx, CallError, Transport, random_bytes};
 use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::{Explain as _, NodeId, codes, internal::Backoff};
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     AuditEntry, AuditOutcome, Problem, ProblemKind,
@@ -45,11 +45,15 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Initial and maximum delay between rounds: doubles each round, and resets when there is news.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
+/// Least delay between rounds, so that nodes do not keep each other busy with news. Founders that start together need
+/// only the first few rounds.
+const LEAST_DELAY: Backoff = Backoff::new(Duration::from_millis(1), RETRY.pause());
+
+/// Delays between attempts to set the first feature level. The other founders start Raft at about the same time.
+const LEVEL_RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_secs(2));
+
 /// Longest time for which the first nodes of a cluster wait for its feature level before they register.
 const FIRST_LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Interval at which they look at the level meanwhile.
-const FIRST_LEVEL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Time for which a certificate counts as new, including the hour by which it is backdated.
 const NEW_CERTIFICATE: Duration = Duration::from_hours(2);
@@ -102,7 +106,7 @@ pub async fn run(starter: Arc<RaftStarter>) {
 /// them runs an earlier release, an operator raises it after the upgrade.
 async fn begin_with_newest_level(context: &Context, node: &RaftNode<ClusterState>) {
     let node_id = context.local.node;
-    let mut backoff = RETRY;
+    let mut backoff = LEVEL_RETRY;
     let mut newest = RIVVEN_LEVEL;
     loop {
         match node.finalize_feature(RIVVEN_FEATURE, newest).await {
@@ -134,14 +138,15 @@ async fn begin_with_newest_level(context: &Context, node: &RaftNode<ClusterState
 /// an earlier release.
 pub async fn await_first_level(node: &RaftNode<ClusterState>, published: &Published) {
     let newest = node.supported_features().get(RIVVEN_FEATURE).copied();
-    let deadline = Instant::now() + FIRST_LEVEL_TIMEOUT;
-    while Instant::now() < deadline && published.read(|state| state.map().nodes().next().is_none()) {
-        let finalized = node.finalized_features().await.get(RIVVEN_FEATURE).copied();
-        if finalized >= newest {
-            return;
+    let mut statuses = node.watch();
+    let finalized = async {
+        while published.read(|state| state.map().nodes().next().is_none())
+            && node.finalized_features().await.get(RIVVEN_FEATURE).copied() < newest
+        {
+            statuses.changed().await;
         }
-        sleep(FIRST_LEVEL_INTERVAL).await;
-    }
+    };
+    let _ = timeout(FIRST_LEVEL_TIMEOUT, finalized).await;
 }
 
 /// Agrees on a founding with the other founders, or joins an existing cluster. Returns once this node has accepted a
@@ -160,6 +165,7 @@ async fn agree_or_join(raft: &RaftHandle, context: &Context) -> Arc<Founding> {
     let founders = &context.founders;
     let began = Instant::now();
     let mut backoff = RETRY;
+    let mut least_delay = LEAST_DELAY;
     loop {
         if let Some(founding) = founders.accepted()
             && (!founding.is_led_by(&founders.local) || raft.is_initialized())
@@ -169,14 +175,24 @@ async fn agree_or_join(raft: &RaftHandle, context: &Context) -> Arc<Founding> {
         if let Some(founding) = round(context, began).await {
             return founding;
         }
-        // Minimum delay, so that nodes do not keep each other busy with news.
-        sleep(RETRY.pause()).await;
+        let next_round = async {
+            sleep(least_delay.advance()).await;
+            tokio::select! {
+                biased;
+                () = founders.news() => backoff.reset(),
+                () = context.resolver.news() => backoff.reset(),
+                () = sleep(backoff.pause()) => backoff.grow(),
+            }
+        };
+        // The node that leads a founding has accepted it first, and still waits for the others.
+        let is_leading = founders
+            .accepted()
+            .is_some_and(|founding| founding.is_led_by(&founders.local));
         tokio::select! {
             biased;
             // An accepted proposal ends the wait.
-            _ = founders.wait_accepted(), if founders.accepted().is_none() => {}
-            () = founders.news() => backoff.reset(),
-            () = sleep(backoff.pause()) => backoff.grow(),
+            _ = founders.wait_accepted(), if !is_leading => {}
+            () = next_round => {}
         }
     }
 }

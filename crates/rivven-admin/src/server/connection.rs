@@ -54,12 +54,14 @@ const TLS_HANDSHAKE: u8 = 22;
 /// Cause of the end of a connection that a newcomer replaces.
 const IDLE: &str = "it was idle, and others wait";
 
-/// Interval at which a connection looks whether the node has started.
-const STARTING: Duration = Duration::from_millis(50);
-
 /// Service that serves whole connections. The boxed future is compiled once, in this crate, and not by each user.
 pub(crate) trait Connect: Send + Sync {
     fn connect(&self, accepted: Accepted) -> BoxFuture<'static, ()>;
+
+    /// Waits until the node has started.
+    fn started(&self) -> BoxFuture<'_, ()> {
+        ready(()).boxed()
+    }
 
     /// TLS with the certificate of the node, once the node has started.
     fn tls_server(&self) -> Option<TlsServer> {
@@ -315,15 +317,8 @@ async fn accept_tls(
     stream: Box<dyn ByteStream>,
     remote: SocketAddr,
 ) -> io::Result<TlsAccepted> {
-    let started = async {
-        loop {
-            if let Some(tls) = service.tls_server() {
-                return tls;
-            }
-            tokio::time::sleep(STARTING).await;
-        }
-    };
-    let tls: TlsServer = timeout(TLS_HANDSHAKE_TIMEOUT, started).await?;
+    timeout(TLS_HANDSHAKE_TIMEOUT, service.started()).await?;
+    let tls = service.tls_server().ok_or(io::ErrorKind::Unsupported)?;
     tls.accept(stream, remote).await
 }
 

@@ -78,7 +78,10 @@ pub(super) async fn choose(
         let transport = transport.clone();
         let failed = failed.clone();
         dials.spawn(async move {
-            sleep(delay).await;
+            // Even a timer of no length waits for the next millisecond.
+            if !delay.is_zero() {
+                sleep(delay).await;
+            }
             let found = fittest_at(&transport, &address, &failed, ctx).await;
             (position, found.map_err(|error| (address, error)))
         });

@@ -13,7 +13,7 @@ use rivven_types::{
     internal::{Backoff, lock},
 };
 use tokio::{
-    sync::SetOnce,
+    sync::{Notify, SetOnce},
     time::{Instant, sleep, timeout},
 };
 
@@ -48,6 +48,7 @@ pub(crate) struct Resolver {
     failures: Mutex<BTreeMap<PeerAddr, CallError>>,
     /// Set once this node belongs to a cluster; one other node that answers is then enough.
     is_member: SetOnce<()>,
+    news: Notify,
 }
 
 impl Resolver {
@@ -59,6 +60,7 @@ impl Resolver {
             addrs,
             failures: Mutex::default(),
             is_member: SetOnce::new(),
+            news: Notify::new(),
         })
     }
 
@@ -131,7 +133,12 @@ impl Resolver {
             }
         }
         let mut discovery = lock(&self.discovery);
+        let progress = |discovery: &Discovery| (discovery.nodes().len(), discovery.all_tried());
+        let before = progress(&discovery);
         discovery.tried(addr, &answers, Instant::now());
+        if progress(&discovery) != before {
+            self.news.notify_one();
+        }
         match failure {
             Some(error) => drop(lock(&self.failures).insert(addr.clone(), error)),
             None => drop(lock(&self.failures).remove(addr)),
@@ -161,6 +168,11 @@ impl Resolver {
     pub(crate) fn set_member(&self) {
         // `set` fails if called again, which is harmless.
         let _ = self.is_member.set(());
+    }
+
+    /// Waits until the number of nodes found has changed since the last call, or the last address was tried.
+    pub(crate) async fn news(&self) {
+        self.news.notified().await;
     }
 
     /// Snapshot of the nodes found at each address.
