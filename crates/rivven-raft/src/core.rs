@@ -3,6 +3,7 @@
 
 pub(crate) mod adapter;
 pub(crate) mod commit_floor;
+mod detach_on_drop;
 pub(crate) mod elections;
 pub(crate) mod factory;
 pub(crate) mod give_way;
@@ -31,10 +32,13 @@ pub(crate) mod write_metrics;
 
 use std::{
     future::Future,
+    ops::Deref,
+    panic::AssertUnwindSafe,
     sync::{Arc, PoisonError, RwLock},
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use openraft::{
     Raft,
     async_runtime::watch::{Watch as _, WatchReceiver, WatchSender as _},
@@ -44,11 +48,13 @@ use openraft::{
 use openraft_rt_tokio::TokioWatch;
 use rivven_raft_store::LogMonitor;
 use rivven_transport_rpc::TaskGroup;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::{sync::Semaphore, task::coop::unconstrained};
 
 use crate::{
     core::{
         adapter::{FaultCell, StateMachineAdapter},
+        detach_on_drop::DetachOnDrop,
+        network::demand::Demands,
         pacing::Pacing,
         refill::{LogEnd, Refill},
         rounds::Rounds,
@@ -68,24 +74,35 @@ const MAX_CALLS: usize = 1 << 18;
 /// Handle of the consensus library.
 pub(crate) type RaftHandle = Raft<TypeConfig, StateMachineAdapter>;
 
-/// Handle of a core. Clones refer to the same core.
+/// Handle of a core. Clones refer to the same core. Each request takes one, so a clone is a single pointer.
 #[derive(Clone)]
-pub(crate) struct CoreHandle {
+pub(crate) struct CoreHandle(Arc<CoreParts>);
+
+impl Deref for CoreHandle {
+    type Target = CoreParts;
+
+    fn deref(&self) -> &CoreParts {
+        &self.0
+    }
+}
+
+/// Target of a [`CoreHandle`].
+pub(crate) struct CoreParts {
     raft: RaftHandle,
     scope: NodeScope,
     calls: Arc<Semaphore>,
-    refill: Arc<Refill>,
+    refill: Refill,
     pub(crate) pacing: Arc<Pacing>,
     pub(crate) rounds: Rounds,
+    pub(crate) demands: Arc<Demands>,
     servers: ServerWatch,
 }
 
 impl CoreHandle {
     /// Creates a handle. Calls run in `scope`, which must be that of the node, because it outlives every core.
-    pub(crate) fn new(raft: RaftHandle, scope: NodeScope, refill: Refill) -> Self {
+    pub(crate) fn new(raft: RaftHandle, scope: NodeScope, refill: Refill, demands: Arc<Demands>) -> Self {
         let calls = Arc::new(Semaphore::new(MAX_CALLS));
-        let refill = Arc::new(refill);
-        Self {
+        Self(Arc::new(CoreParts {
             pacing: Pacing::new(raft.metrics(), scope.group().clone()),
             rounds: Rounds::start(raft.clone(), &scope),
             servers: watch_servers(&raft, scope.group()),
@@ -93,13 +110,12 @@ impl CoreHandle {
             scope,
             calls,
             refill,
-        }
+            demands,
+        }))
     }
 
-    /// Runs a call to the core in a task of the node. If the future is dropped, the call still runs to its end.
-    ///
-    /// The first caller of a core that has ended waits for the core's last task, on behalf of all later callers. If
-    /// that caller were cancelled, the library would panic in the others (`RaftInner::join_core_task`).
+    /// Runs a call to the core in the caller's task. If the future is dropped, a task of the node runs the call to its
+    /// end.
     pub(crate) async fn call<T, E, F>(&self, call: impl FnOnce(RaftHandle) -> F) -> Result<T, E>
     where
         T: Send + 'static,
@@ -108,22 +124,20 @@ impl CoreHandle {
     {
         // The semaphore is never closed; if it were, one call would run without a permit.
         let permit = Arc::clone(&self.calls).acquire_owned().await;
+        if self.scope.group().is_aborted() {
+            return Err(Fatal::Stopped.into());
+        }
         let scope = self.scope.clone();
         let call = call(self.raft.clone());
-        let (answer, answered) = oneshot::channel();
-        // The answer is sent through a channel, so that the task has the same type for all calls and is compiled
-        // once.
-        let called = self.scope.group().spawn(async move {
+        let running = Box::pin(async move {
             let _permit = permit;
-            let _given_up = answer.send(scope.run(call).await);
+            // The first poll must reach the core's queue even if the task has used up its budget: appends keep their
+            // order by that.
+            let call = unconstrained(scope.run(call));
+            let answer = AssertUnwindSafe(call).catch_unwind().await;
+            answer.unwrap_or_else(|_panic| Err(Fatal::Panicked.into()))
         });
-        match (answered.await, called) {
-            (Ok(answer), _) => answer,
-            (Err(_), called) => Err(match called.await {
-                Ok(_) => Fatal::Stopped.into(),
-                Err(_panic) => Fatal::Panicked.into(),
-            }),
-        }
+        DetachOnDrop::new(running, self.scope.group()).await
     }
 
     /// Watch of the core's metrics.

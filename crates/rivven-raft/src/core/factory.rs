@@ -28,7 +28,7 @@ use crate::{
         heartbeats::Heartbeats,
         log_disk::LogDisk,
         log_upkeep::LogUpkeep,
-        network::PeerFactory,
+        network::{PeerFactory, demand::Demands},
         node_log::{NodeLog, Store},
         prefetch::ApplyReader,
         refill::Refill,
@@ -226,6 +226,7 @@ impl CoreFactory {
             next_verification: Instant::now() + VERIFICATION_INTERVAL,
         };
         let silence = Arc::<Silence>::default();
+        let demands = Arc::<Demands>::default();
         let metrics = Arc::<OnceLock<_>>::default();
         let peers = PeerFactory {
             transport: self.transport.clone(),
@@ -233,6 +234,7 @@ impl CoreFactory {
             snapshot_rate: Arc::clone(&self.snapshot_rate),
             timing: self.timing,
             silence: Arc::clone(&silence),
+            demands: Arc::clone(&demands),
             metrics: Arc::clone(&metrics),
             vote_lease: self.vote_lease.clone(),
             write_metrics: Arc::clone(&self.write_metrics),
@@ -256,7 +258,7 @@ impl CoreFactory {
         let giving_way = give_way(raft.metrics(), self.transport.clone(), self.timing, silence);
         drop(scope.group().spawn_essential("raft-give-way", giving_way));
         Ok(Core {
-            raft: CoreHandle::new(raft, self.scope.clone(), refill),
+            raft: CoreHandle::new(raft, self.scope.clone(), refill, demands),
             group: scope.group().clone(),
             log: monitor,
             fault,

@@ -43,6 +43,7 @@ pub(crate) async fn hand_over(
     let mut paused = None;
     let mut progress = (None, Instant::now());
     loop {
+        raft.demands.release(to);
         let (caught_up, leads) = {
             let metrics = metrics.borrow_and_update();
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&to).copied());

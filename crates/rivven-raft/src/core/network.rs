@@ -1,7 +1,9 @@
 //! Connection of the consensus core to its peers through the transport.
 
 pub(crate) mod append;
+pub(crate) mod demand;
 pub(crate) mod heartbeat;
+mod hold;
 mod link;
 mod overlap;
 mod pipeline;
@@ -9,10 +11,7 @@ mod pipeline;
 use std::{
     future::Future,
     pin::pin,
-    sync::{
-        Arc, Mutex, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex, OnceLock, atomic::Ordering},
     time::Duration,
 };
 
@@ -39,7 +38,10 @@ use rivven_transport_rpc::{
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
-use self::append::Appended;
+use self::{
+    append::Appended,
+    demand::{Demand, Demands},
+};
 use crate::{
     core::{
         give_way::Silence,
@@ -79,6 +81,7 @@ pub(crate) struct PeerFactory {
     pub(crate) snapshot_rate: Arc<SnapshotRate>,
     pub(crate) timing: Timing,
     pub(crate) silence: Arc<Silence>,
+    pub(crate) demands: Arc<Demands>,
     /// Set once the core runs.
     pub(crate) metrics: Arc<OnceLock<Metrics>>,
     /// `None` while lease reads are off.
@@ -96,8 +99,7 @@ pub(crate) struct Peer {
     metrics: Arc<OnceLock<Metrics>>,
     /// Time of sending of the last heartbeat that was answered.
     answered: Mutex<Option<Instant>>,
-    /// Whether the latest answer to an append has asked for the commit notice.
-    awaits_commits: AtomicBool,
+    demand: Arc<Demand>,
     vote_lease: Option<Arc<VoteLease>>,
     write_metrics: Arc<WriteMetrics>,
     to: NodeId,
@@ -127,7 +129,10 @@ impl PeerFactory {
             silence: Arc::clone(&self.silence),
             metrics: Arc::clone(&self.metrics),
             answered: Mutex::default(),
-            awaits_commits: AtomicBool::new(false),
+            demand: match stream {
+                CallStream::Replication => self.demands.register(to),
+                CallStream::Heartbeat | CallStream::Snapshot => Arc::default(),
+            },
             vote_lease: self.vote_lease.clone(),
             write_metrics: Arc::clone(&self.write_metrics),
             to,
@@ -240,7 +245,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             link: peer.link(),
             wait_for_disk: peer.write_metrics.wait_for_disk(),
         };
-        let results = pipeline::stream_append(requests, send, follower, &peer.awaits_commits);
+        let results = pipeline::stream_append(requests, send, follower, &peer.demand);
         let for_core = move |results| append::with_conflict_hints(results, move || peer.log_end().boxed());
         results.map_ok(for_core).boxed()
     }
@@ -337,7 +342,8 @@ impl Peer {
             if entries > 0 {
                 self.replicated.record(sent.elapsed());
             }
-            self.awaits_commits
+            self.demand
+                .awaits_commits
                 .store(answer.awaits_commits, Ordering::Relaxed);
             answer.response
         };

@@ -74,6 +74,10 @@ pub(crate) async fn answer(
     proof: Proof,
 ) -> Result<(WireReadIndexResponse, Option<Duration>), Rejection> {
     let index = node.prove_index(proof, caller.deadline).await;
+    // The caller is going to wait for the entries up to the index.
+    if let Ok(raft) = node.raft() {
+        raft.demands.release(caller.peer.node);
+    }
     Ok((index.into(), node.source.quorum_age()))
 }
 

@@ -5,12 +5,7 @@
 //! predecessor causes a conflict and is sent again. The size of a request follows the link. Only the oldest request has
 //! a deadline, which starts with the previous answer, so a pipeline that makes progress never times out.
 
-use std::{
-    collections::VecDeque,
-    pin::Pin,
-    sync::atomic::{AtomicBool, Ordering},
-    time::Duration,
-};
+use std::{collections::VecDeque, pin::Pin, sync::atomic::Ordering, time::Duration};
 
 use futures_util::{
     FutureExt, Stream, StreamExt,
@@ -24,10 +19,12 @@ use openraft::{
     raft::{AppendEntriesRequest, StreamAppendError},
 };
 
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
 use super::{
     append::{Append, Appended, bytes_of, fitting},
+    demand::Demand,
+    hold::Hold,
     link::{APPEND_TIMEOUT, Follower, SMALL_APPEND_BYTES, append_bytes, append_timeout},
     overlap::trim,
 };
@@ -37,18 +34,13 @@ use crate::types::TypeConfig;
 /// few are enough even if the follower's disk is slow.
 const DEPTH: usize = 8;
 
-/// Time that a commit notice waits for entries to carry it. A notice costs as much as a request with entries, and
-/// under load entries follow at once. A follower on which somebody waits gets the notice as soon as it has answered all
-/// earlier requests, which the notice then cannot overtake.
-const COMMIT_HOLD: Duration = Duration::from_millis(2);
-
 /// Sends requests as they arrive and returns their results in the same order, up to the first failure. `follower`
-/// returns the present estimates of the follower's link and disk. `awaits_commits` holds what its latest answer has said.
+/// returns the present estimates of the follower's link and disk.
 pub(super) fn stream_append<'s, S, F>(
     mut requests: S,
     send: F,
     follower: impl Fn() -> Follower + Send + Sync + 's,
-    awaits_commits: &'s AtomicBool,
+    demand: &'s Demand,
 ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<TypeConfig>>>
 where
     S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
@@ -70,7 +62,7 @@ where
                     drop(split(&mut first, append_bytes(follower().link)));
                 }
                 let requests = stream::iter([first]).chain(requests);
-                AppendPipeline::new(requests, send, follower, awaits_commits)
+                AppendPipeline::new(requests, send, follower, demand)
                     .results()
                     .boxed()
             }
@@ -98,17 +90,18 @@ struct AppendPipeline<'s, R, F, L> {
     requests: Fuse<R>,
     send: F,
     follower: L,
-    /// Whether somebody on the follower waits for commits.
-    awaits_commits: &'s AtomicBool,
+    demand: &'s Demand,
     /// Requests to send as soon as the pipeline has capacity.
     ready: VecDeque<Append>,
-    /// Commit notice, and the time until which it waits for entries.
-    held: Option<(Append, Instant)>,
+    hold: Hold,
     in_flight: FuturesOrdered<BoxFuture<'s, Appended>>,
-    /// Size of each request in flight.
-    sizes: VecDeque<usize>,
+    /// Record of each request in flight.
+    sent: VecDeque<Sent>,
     /// Time since which the oldest request in flight is the next to be answered, and its time limit.
     awaited: (Instant, Duration),
+    /// Fires no later than the next deadline. It is not moved to a later one, because most deadlines are never reached,
+    /// and a new timer can wake another thread.
+    timer: Pin<Box<Sleep>>,
     /// True once the first request has arrived.
     begun: bool,
     /// True once an earlier answer has confirmed the entries before the next one.
@@ -117,23 +110,32 @@ struct AppendPipeline<'s, R, F, L> {
     failed: bool,
 }
 
+/// Record of a request in flight.
+struct Sent {
+    at: Instant,
+    bytes: usize,
+    /// Index of its last entry; `None` for a commit notice.
+    last: Option<u64>,
+}
+
 impl<'s, R, F, L> AppendPipeline<'s, R, F, L>
 where
     R: Stream<Item = Append> + Unpin,
     F: FnMut(Append) -> BoxFuture<'s, Appended>,
     L: Fn() -> Follower,
 {
-    fn new(requests: R, send: F, follower: L, awaits_commits: &'s AtomicBool) -> Self {
+    fn new(requests: R, send: F, follower: L, demand: &'s Demand) -> Self {
         Self {
             requests: requests.fuse(),
             send,
             follower,
-            awaits_commits,
+            demand,
             ready: VecDeque::new(),
-            held: None,
+            hold: Hold::default(),
             in_flight: FuturesOrdered::new(),
-            sizes: VecDeque::new(),
+            sent: VecDeque::new(),
             awaited: (Instant::now(), APPEND_TIMEOUT),
+            timer: Box::pin(sleep_until(Instant::now())),
             begun: false,
             matched: false,
             failed: false,
@@ -149,10 +151,10 @@ where
     /// Next result to return; `None` after a failure, or once all requests were answered.
     async fn next(&mut self) -> Option<Appended> {
         while !self.failed {
-            self.release_notice();
+            self.release_held();
             self.send_ready();
             let room = self.in_flight.len() < DEPTH;
-            let due = self.held.as_ref().map(|(_, until)| *until);
+            let has_deadline = self.set_timer();
             let takes_request = room && !self.requests.is_done();
             tokio::select! {
                 biased;
@@ -162,8 +164,7 @@ where
                         return Some(self.map_conflict(answer));
                     }
                     self.matched = true;
-                    self.sizes.pop_front();
-                    self.awaited = (Instant::now(), APPEND_TIMEOUT);
+                    self.answered();
                     return Some(answer);
                 }
                 request = self.requests.next(), if takes_request => {
@@ -171,9 +172,12 @@ where
                         self.enqueue(request);
                     }
                 }
-                () = sleep_until(due.unwrap_or_else(Instant::now)), if room && due.is_some() => {}
-                () = sleep_until(self.awaited.0 + self.awaited.1), if !self.in_flight.is_empty() => {
-                    if !self.extend_time_limit() {
+                () = self.demand.release.notified(), if self.hold.has_entries() => {
+                    self.ready.extend(self.hold.take(Instant::now()));
+                }
+                () = &mut self.timer, if has_deadline => {
+                    let is_late = self.answer_deadline().is_some_and(|deadline| deadline <= Instant::now());
+                    if is_late && !self.extend_time_limit() {
                         self.failed = true;
                         return Some(unanswered());
                     }
@@ -182,6 +186,35 @@ where
             }
         }
         None
+    }
+
+    /// Records the success of the oldest request in flight.
+    fn answered(&mut self) {
+        let now = Instant::now();
+        if let Some(sent) = self.sent.pop_front()
+            && let Some(last) = sent.last
+        {
+            self.hold.stored(last, now - sent.at);
+        }
+        self.awaited = (now, APPEND_TIMEOUT);
+    }
+
+    /// Time by which the oldest request in flight must be answered.
+    fn answer_deadline(&self) -> Option<Instant> {
+        let (since, limit) = self.awaited;
+        (!self.in_flight.is_empty()).then(|| since + limit)
+    }
+
+    /// Makes the timer fire by the next deadline. Returns `false` if there is none.
+    fn set_timer(&mut self) -> bool {
+        let Some(next) = self.hold.due().into_iter().chain(self.answer_deadline()).min() else {
+            return false;
+        };
+        let set = self.timer.deadline();
+        if next < set || set <= Instant::now() {
+            self.timer.as_mut().reset(next);
+        }
+        true
     }
 
     /// Sends ready requests while the pipeline has capacity, split to the size that the link has by then.
@@ -194,17 +227,22 @@ where
             {
                 self.ready.push_front(rest);
             }
+            let now = Instant::now();
             if self.in_flight.is_empty() {
-                self.awaited = (Instant::now(), APPEND_TIMEOUT);
+                self.awaited = (now, APPEND_TIMEOUT);
             }
-            self.sizes.push_back(bytes_of(&request.entries));
+            self.sent.push_back(Sent {
+                at: now,
+                bytes: bytes_of(&request.entries),
+                last: request.entries.last().map(|entry| entry.log_id.index),
+            });
             self.in_flight.push_back((self.send)(request));
         }
     }
 
     /// Gives the oldest request the time that link and disk need for it, as measured by now. `false` if that has passed.
     fn extend_time_limit(&mut self) -> bool {
-        let bytes = self.sizes.front().copied().unwrap_or(0);
+        let bytes = self.sent.front().map_or(0, |sent| sent.bytes);
         let (since, limit) = &mut self.awaited;
         *limit = append_timeout((self.follower)(), bytes);
         since.elapsed() < *limit
@@ -224,28 +262,27 @@ where
         }
     }
 
-    /// Queues a request. Commit notices are held, except for the first request, which finds out where the logs
-    /// match.
+    /// Takes a request of the core. The first is never held, because it finds out where the logs match.
     fn enqueue(&mut self, request: Append) {
-        let notice = request.entries.is_empty();
-        let held = self.held.take();
-        if notice && self.begun {
-            let until = held.map_or_else(|| Instant::now() + COMMIT_HOLD, |(_, until)| until);
-            self.held = Some((request, until));
-        } else {
-            // The entries carry the newer commit index.
-            self.ready.push_back(request);
+        let now = Instant::now();
+        self.ready.extend(self.hold.push(request, now));
+        if !self.begun {
+            self.begun = true;
+            self.ready.extend(self.hold.take(now));
         }
-        self.begun = true;
     }
 
-    /// Sends the held commit notice if the follower waits for it, if its time is up, or if no further requests can arrive.
-    fn release_notice(&mut self) {
-        let Some((_, until)) = &self.held else { return };
-        let is_wanted = self.in_flight.is_empty() && self.awaits_commits.load(Ordering::Relaxed);
-        let due = is_wanted || Instant::now() >= *until || self.requests.is_done();
-        if due && let Some((notice, _)) = self.held.take() {
-            self.ready.push_back(notice);
+    /// Sends the held request if the follower waits for it, if its time is up, or if no further requests can arrive.
+    ///
+    /// A follower that waits gets a commit notice once it has answered all earlier requests, which the notice then
+    /// cannot overtake.
+    fn release_held(&mut self) {
+        let Some(due) = self.hold.due() else { return };
+        let now = Instant::now();
+        let is_wanted = self.demand.awaits_commits.load(Ordering::Relaxed)
+            && (self.hold.has_entries() || self.in_flight.is_empty());
+        if is_wanted || now >= due || self.requests.is_done() {
+            self.ready.extend(self.hold.take(now));
         }
     }
 }

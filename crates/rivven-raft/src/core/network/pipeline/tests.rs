@@ -56,15 +56,17 @@ struct Trace {
     recorded: Vec<(u64, u64)>,
     /// Commit index of each request that was sent, and the time.
     sent: Vec<(u64, u64)>,
+    /// Index of each entry that was sent.
+    entries: Vec<u64>,
     /// Time and kind of each result.
     results: Vec<(u64, &'static str)>,
 }
 
 async fn run(steps: Vec<Step>) -> Trace {
-    run_for(steps, &AtomicBool::new(false)).await
+    run_for(steps, &Demand::default()).await
 }
 
-async fn run_for(steps: Vec<Step>, awaits_commits: &AtomicBool) -> Trace {
+async fn run_for(steps: Vec<Step>, demand: &Demand) -> Trace {
     let begin = Instant::now();
     let now = move || u64::try_from(begin.elapsed().as_millis()).unwrap();
     let commit = |request: &Append| request.leader_commit.map_or(0, |id| id.index);
@@ -73,7 +75,10 @@ async fn run_for(steps: Vec<Step>, awaits_commits: &AtomicBool) -> Trace {
         .map(|(_, request, answer)| (commit(request), *answer))
         .collect();
     let (word, mut sent) = tokio::sync::mpsc::unbounded_channel();
+    let entries = &Mutex::new(Vec::new());
     let send = move |request: Append| {
+        let indexes = request.entries.iter().map(|entry| entry.log_id.index);
+        entries.lock().unwrap().extend(indexes);
         let number = commit(&request);
         word.send((number, now())).unwrap();
         let answer = answers.iter().find(|(other, _)| *other == number).unwrap().1;
@@ -109,7 +114,7 @@ async fn run_for(steps: Vec<Step>, awaits_commits: &AtomicBool) -> Trace {
     // The stream stays open, like that of the core.
     let requests =
         requests.chain(stream::once(sleep(Duration::from_secs(1))).filter_map(|()| async { None }));
-    let results = AppendPipeline::new(Box::pin(requests), send, Follower::default, awaits_commits)
+    let results = AppendPipeline::new(Box::pin(requests), send, Follower::default, demand)
         .results()
         .map(|result| (now(), kind(&result)))
         .collect();
@@ -122,11 +127,67 @@ async fn run_for(steps: Vec<Step>, awaits_commits: &AtomicBool) -> Trace {
     };
     let (sent, results) = join(sent, results).await;
     let recorded = recorded.into_inner().unwrap();
+    let entries = entries.lock().unwrap().clone();
     Trace {
         recorded,
         sent,
+        entries,
         results,
     }
+}
+
+/// Demand of a follower on which somebody waits for commits.
+fn waiting() -> Demand {
+    Demand {
+        awaits_commits: true.into(),
+        ..Demand::default()
+    }
+}
+
+/// Steps after which the follower is a spare whose answer took 1 ms, followed by `more`. It got entry 11 at 0 ms.
+fn of_spare(more: impl IntoIterator<Item = Step>) -> Vec<Step> {
+    let first = [(0, request(10, 1, 10), At(1)), (0, request(11, 0, 11), At(9))];
+    first.into_iter().chain(more).collect()
+}
+
+/// Steps of a spare beside one caller: the entries 12 to 16 arrive from 1 ms on, each with the previous commit.
+fn beside_one_caller() -> Vec<Step> {
+    of_spare((11..16).map(|prev| (prev - 10, request(prev, 1, prev), At(9))))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_the_quorum_did_not_need_gets_several_rounds_in_one_request() {
+    let trace = run(beside_one_caller()).await;
+    assert_eq!(trace.sent, [(10, 0), (15, 5)]);
+    assert_eq!(trace.entries, [11, 12, 13, 14, 15, 16]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spare_stands_in_for_a_slow_quorum_and_is_then_no_spare() {
+    let mut steps = of_spare([(1, request(11, 1, 11), At(4)), (5, request(12, 1, 12), At(6))]);
+    // Requests with the same commit index get the answer of the first.
+    steps[1].2 = At(4);
+    assert_eq!(run(steps).await.sent, [(10, 0), (11, 3), (12, 5)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spare_gets_entries_at_once_if_they_are_large_or_somebody_waits_for_them() {
+    let mut large = request(11, 1, 11);
+    let body = Bytes::from(vec![0; 4 << 10]);
+    large.entries[0].payload = EntryPayload::Normal(LogCommand { namespace: 1, body });
+    assert_eq!(run(of_spare([(1, large, At(9))])).await.sent, [(10, 0), (11, 1)]);
+
+    let trace = run_for(beside_one_caller(), &waiting()).await;
+    assert_eq!(trace.sent[2..], [(11, 1), (12, 2), (13, 3), (14, 4), (15, 5)]);
+
+    let demand = Demand::default();
+    let steps = of_spare([(1, request(11, 1, 11), At(9)), (2, request(12, 0, 12), At(9))]);
+    let read = async {
+        sleep(Duration::from_millis(3)).await;
+        demand.release.notify_one();
+    };
+    let (trace, ()) = join(run_for(steps, &demand), read).await;
+    assert_eq!(trace.sent, [(10, 0), (12, 3)]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -153,7 +214,7 @@ async fn a_follower_that_waits_gets_the_notice_once_it_has_stored_the_entries() 
         (10, request(2, 1, 3), At(12)),
         (11, request(3, 0, 4), At(13)),
     ];
-    let trace = run_for(steps, &AtomicBool::new(true)).await;
+    let trace = run_for(steps, &waiting()).await;
     assert_eq!(trace.sent, [(1, 0), (2, 2), (3, 10), (4, 12)]);
 }
 
