@@ -6,6 +6,9 @@
 //! overrides the leases that the other voters still hold. A wrong hint costs one needless election, but no safety: a
 //! term still has at most one leader, and that leader has every acknowledged entry. It would break lease reads, so a
 //! node that has them enabled takes no part.
+//!
+//! After a restart of all nodes, the leader's port is open again. A voter that has heard no leader since its own start
+//! therefore asks the one that it remembers, and takes the answer that it does not lead for the same hint.
 
 use std::{
     sync::{Arc, Weak},
@@ -69,8 +72,28 @@ fn overdue_after(node: &Inner) -> Duration {
     node.timing.heartbeat() * 5 / 4
 }
 
-/// Returns whether the leader's host refuses, the leader answers no call, and no heartbeat arrives when it is due.
 async fn has_exited(node: &Inner, leader: ExitedLeader) -> bool {
+    tokio::select! {
+        biased;
+        true = has_restarted(node, leader) => true,
+        true = is_refused(node, leader) => true,
+        else => false,
+    }
+}
+
+/// Returns whether the leader from before the start of this node says that it leads no more, and no other has called.
+async fn has_restarted(node: &Inner, leader: ExitedLeader) -> bool {
+    let signs = &node.leader_signs;
+    if signs.has_heard() {
+        return false;
+    }
+    let ctx = CallCtx::timeout(node.transport.answer_timeout(leader.node, ANSWER_TIME));
+    let answer = node.transport.call::<QuorumAge>(leader.node, &(), ctx).await;
+    matches!(answer, Ok(None)) && !signs.has_heard()
+}
+
+/// Returns whether the leader's host refuses, the leader answers no call, and no heartbeat arrives when it is due.
+async fn is_refused(node: &Inner, leader: ExitedLeader) -> bool {
     let signs = &node.leader_signs;
     let transport = &node.transport;
     if signs.is_behind_firewall(leader) || !transport.refused(leader.node, REFUSAL_TIMEOUT).await {

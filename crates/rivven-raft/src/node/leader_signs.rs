@@ -21,6 +21,7 @@ pub(crate) struct LeaderSigns(Mutex<Signs>);
 struct Signs {
     /// Arrival of the last heartbeat or append; the start of this node before the first.
     heard: Instant,
+    has_heard: bool,
     /// Leader that has answered although its host refuses. Further refusals say nothing about it.
     behind_firewall: Option<ExitedLeader>,
 }
@@ -29,6 +30,7 @@ impl Default for LeaderSigns {
     fn default() -> Self {
         Self(Mutex::new(Signs {
             heard: Instant::now(),
+            has_heard: false,
             behind_firewall: None,
         }))
     }
@@ -37,7 +39,14 @@ impl Default for LeaderSigns {
 impl LeaderSigns {
     /// Records the arrival of a heartbeat or append.
     pub(crate) fn hear(&self) {
-        self.lock().heard = Instant::now();
+        let mut signs = self.lock();
+        signs.heard = Instant::now();
+        signs.has_heard = true;
+    }
+
+    /// Whether a heartbeat or append has arrived since the start of this node.
+    pub(super) fn has_heard(&self) -> bool {
+        self.lock().has_heard
     }
 
     /// Arrival of the last heartbeat or append.

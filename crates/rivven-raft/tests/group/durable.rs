@@ -91,6 +91,32 @@ async fn all_nodes_restarted_at_once_go_on_where_they_were() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn all_nodes_restarted_at_once_wait_for_no_election_timeout() {
+    let root = TempDir::new().unwrap();
+    let nodes = durable_group(&Fabric::new(), root.path()).await;
+    let leader = agreed_leader(&nodes).await;
+    put(&nodes[0], "a", "1").await;
+    for id in (1..=3).filter(|id| *id != leader).chain([leader]) {
+        node(&nodes, id).kill().await;
+    }
+    drop(nodes);
+    let fabric = Fabric::new();
+    let nodes = start_three(|id| {
+        let config = rivven_raft::RaftConfig {
+            election_timeout_ms: 5_000..10_000,
+            ..config(id, 3)
+        };
+        let builder = RaftNode::builder(config).fabric(&fabric).seed(id);
+        let builder = builder.state_machine(KvStore::new());
+        builder.data_dir(open(root.path(), id)).inline_writes()
+    })
+    .await;
+    let began = tokio::time::Instant::now();
+    put(&nodes[0], "a", "2").await;
+    assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_that_lags_behind_the_purged_log_catches_up_by_snapshot() {
     let root = TempDir::new().unwrap();
     let fabric = Fabric::new();
