@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use self::{
     batcher::{Batcher, Proposal},
     route::{Route, Use},
-    type_check::{Half, TypeCheck},
+    type_check::Half,
 };
 pub use self::{json::JsonHandle, receipt::Receipt, watch::Watch};
 use crate::{
@@ -97,8 +97,7 @@ impl<M> fmt::Debug for Replicated<M> {
 
 impl<M: Messages> Replicated<M> {
     fn new(name: &str, requester: Requester) -> Result<Self, StateError> {
-        let types = TypeCheck::new(Shapes::of_messages::<M>());
-        let route = Route::new(name, requester, Some(types));
+        let route = Route::new(name, requester, Some(Shapes::of_messages::<M>()));
         Ok(Self {
             batcher: Arc::new(Batcher::new(route)?),
             timeout: DEFAULT_TIMEOUT,
@@ -192,17 +191,17 @@ impl<M: Messages> Replicated<M> {
         let query = self.encode_query(&query);
         async move {
             let route = &batcher.route;
-            let request = route.request(QueryBody {
-                freshness,
-                query: query?,
-            });
-            let call = route.call::<Query, _>(
-                &request,
-                Use::Typed(Half::Queries),
-                Instant::now() + timeout,
-                |_| (),
-            );
-            let reply = Box::pin(call).await.map_err(StateError::not_done)?.response;
+            let query = query?;
+            let deadline = Instant::now() + timeout;
+            let reply = match route.query_own(freshness, &query, deadline).await {
+                Some(replied) => Bytes::from(replied?.answer),
+                None => {
+                    let request = route.request(QueryBody { freshness, query });
+                    let usage = Use::Typed(Half::Queries);
+                    let call = Box::pin(route.call::<Query, _>(&request, usage, deadline, |_| ()));
+                    call.await.map_err(StateError::not_done)?.response
+                }
+            };
             decode(&reply).map_err(|error| StateError::of_codec(&route.name, "the reply", error))
         }
     }
@@ -223,18 +222,19 @@ impl<M: Messages> Replicated<M> {
         let query = self.encode_query(&query);
         async move {
             let route = &batcher.route;
+            let query = query?;
+            let deadline = Instant::now() + timeout;
+            if let Some(replied) = route.query_own(freshness, &query, deadline).await {
+                let Receipt { index, answer } = replied?;
+                return Receipt::of_reply(&route.name, index, &answer);
+            }
             let request = route.request(Reading {
                 freshness,
-                query: query?,
+                query,
                 known: None,
                 may_wait: false,
             });
-            let call = route.call::<Read, _>(
-                &request,
-                Use::Typed(Half::Queries),
-                Instant::now() + timeout,
-                |_| (),
-            );
+            let call = route.call::<Read, _>(&request, Use::Typed(Half::Queries), deadline, |_| ());
             match Box::pin(call).await.map_err(StateError::not_done)?.response {
                 Replied::New { index, reply, .. } => Receipt::of_reply(&route.name, index, &reply),
                 Replied::Unchanged => Err(StateError::unavailable(&route.name, "the node has sent no reply")),

@@ -19,6 +19,7 @@ use futures_util::{
 };
 use rivven_cluster::{
     WeakCluster,
+    calls::Requester,
     raft::internal::SnapshotRate,
     services::{BackupPart, FindingKind, Service, ServiceBudget, ServiceNode, ServiceReport},
 };
@@ -30,7 +31,7 @@ use self::{redirect::Redirect, replicas::Replicas, watches::Watches};
 use crate::{
     findings::FINDINGS,
     local::{Clock, Common},
-    replica::{Declared, Replica},
+    replica::{Declared, OwnReplicas, Replica},
 };
 
 /// Timeouts at shutdown: `SYNC_TIMEOUT` for the program to sync a state, and `CLOSE_TIMEOUT` for it to close the state.
@@ -119,7 +120,10 @@ impl Service for Host {
         let states = mem::take(&mut *lock(&self.declared));
         let names = states.iter().map(|state| state.name.clone()).collect();
         let parts = cluster.host_states(names);
-        self.replicas.get_or_init(|| Self::start_replicas(parts, states));
+        let replicas = self.replicas.get_or_init(|| Self::start_replicas(parts, states));
+        let all = replicas.all.iter();
+        let own = all.map(|(name, replica)| (name.clone(), Arc::downgrade(replica)));
+        Requester::from(&cluster).share(Arc::new(OwnReplicas(own.collect())));
         Ok(())
     }
 

@@ -20,7 +20,7 @@ pub(crate) use self::{
     disk::OnDisk,
     effects::{Effect, EffectKind},
     failure::Failure,
-    interface::{Answer, Content, Hashing, Machine, Open, Opener, Reply, Timer},
+    interface::{Answer, Content, Hashing, Machine, Open, Opener, Queried, Reply, Timer},
     json::JsonCodec,
     memory::{IMAGE_FILE, InMemory},
     program::Program,

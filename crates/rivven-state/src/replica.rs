@@ -15,6 +15,7 @@ mod mend;
 mod model;
 mod offline;
 mod query;
+mod quick;
 mod quota;
 mod readers;
 mod serve;
@@ -33,7 +34,7 @@ use std::sync::Arc;
 use rivven_cluster::raft::internal::SnapshotRate;
 use tokio::sync::mpsc;
 
-pub(crate) use self::data::{Declared, Replica};
+pub(crate) use self::data::{Declared, OwnReplicas, Replica};
 pub use self::offline::{FileCheck, check_files};
 use crate::{
     group::founding,

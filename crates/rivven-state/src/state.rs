@@ -31,7 +31,7 @@ pub type QueryView<M> = Box<dyn FnOnce(<M as Messages>::Query) -> Result<<M as M
 
 /// State in memory. Every replica applies the same commands in the same order.
 ///
-/// The methods run on threads where blocking is allowed.
+/// The methods run on threads where blocking is allowed, except for [quick queries](Self::query).
 ///
 /// All types are encoded with [postcard](https://docs.rs/postcard), which stores no field names. The serde attributes
 /// `flatten`, `untagged` and `skip_serializing_if` therefore do not work. On an enum, `skip` works only for the last
@@ -59,6 +59,10 @@ pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// Set this to `true` to accept queries and commands as JSON, through the admin API and `rivven-node state`. This
     /// serves operators and programs in other languages. They need the same rights as any client.
     const SERVES_JSON: bool = false;
+
+    /// Set this to `true` if queries of one variant are usually quick, but sometimes block or take long. Every
+    /// [query](Self::query) then runs on a thread where blocking is allowed.
+    const QUERIES_MAY_BLOCK: bool = false;
 
     /// Applies a command. The result must depend only on the state and the command. Do not use a clock, randomness or
     /// the iteration order of a `HashMap`.
@@ -95,6 +99,10 @@ pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
     }
 
     /// Answers a query. No command is applied meanwhile. A panic fails only this query.
+    ///
+    /// A query of the node's own program runs in the task that asks, once 64 queries of its variant in a row have taken at
+    /// most 0.1 ms. A slower one sends the variant back to the threads where blocking is allowed. The queries of clients
+    /// always run there. See also [`Self::QUERIES_MAY_BLOCK`].
     fn query(&self, query: Self::Query) -> Self::Reply;
 
     /// Returns a copy of the state for one query. The query runs on the copy, and so delays neither commands nor other

@@ -3,12 +3,13 @@
 use std::{
     pin::pin,
     sync::{
-        Mutex,
+        Arc, Mutex, Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
+use bytes::Bytes;
 use rivven_cluster::{
     NodeId, Outcome,
     calls::{Requester, Retry},
@@ -21,10 +22,15 @@ use rivven_types::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::type_check::{Half, TypeCheck};
+use super::{
+    receipt::Receipt,
+    type_check::{Half, TypeCheck},
+};
 use crate::{
     error::StateError,
-    wire::{Describe, Request},
+    pin::Shapes,
+    replica::{OwnReplicas, Replica},
+    wire::{Describe, Freshness, Request},
 };
 
 /// Error codes with which a node says that it cannot serve the state at present. A handle adds these codes to the
@@ -39,6 +45,9 @@ const UNAVAILABLE_CODES: &[&str] = &[
 /// A call is retried only if at least this much time is left. A shorter attempt would just time out, and its timeout
 /// would hide the real cause of the failure.
 const MIN_ATTEMPT: Duration = Duration::from_millis(200);
+
+/// A query that the replica of this node has not served goes on to another node only if at least this much time is left.
+const MIN_RELAY: Duration = Duration::from_millis(100);
 
 /// Backoff between the checks that a client makes while it waits for an answer. Each check finds out whether the client
 /// should switch to another node.
@@ -89,6 +98,8 @@ pub(super) struct Route {
     requester: Requester,
     /// `None` for a JSON handle, which has no types to check.
     types: Option<TypeCheck>,
+    /// Replica of this node, if the handle has exactly its types.
+    own_replica: Option<Weak<Replica>>,
     /// Node that a client talks to; 0 for none.
     chosen: AtomicU64,
     /// Time at which the last search for the `chosen` node began.
@@ -96,11 +107,16 @@ pub(super) struct Route {
 }
 
 impl Route {
-    pub(super) fn new(name: &str, requester: Requester, types: Option<TypeCheck>) -> Self {
+    pub(super) fn new(name: &str, requester: Requester, types: Option<Arc<Shapes>>) -> Self {
+        let own_replica = types.as_ref().and_then(|types| {
+            let replica = requester.shared::<OwnReplicas>().ok()?.0.get(name)?.upgrade()?;
+            replica.has_messages(types).then(|| Arc::downgrade(&replica))
+        });
         Self {
             name: name.to_owned(),
             requester,
-            types,
+            types: types.map(TypeCheck::new),
+            own_replica,
             chosen: AtomicU64::new(0),
             chosen_at: Mutex::new(Instant::now()),
         }
@@ -116,6 +132,26 @@ impl Route {
             is_relayed: false,
             body,
             types: Vec::new(),
+        }
+    }
+
+    /// Asks the replica of this node, without a call. Returns `None` if the query needs [`Self::call`], which retries and
+    /// finds other replicas.
+    pub(super) async fn query_own(
+        &self,
+        freshness: Freshness,
+        query: &Bytes,
+        deadline: Instant,
+    ) -> Option<Result<Receipt<Vec<u8>>, StateError>> {
+        let replica = self.own_replica.as_ref()?.upgrade();
+        let replica = replica.filter(|replica| replica.is_running())?;
+        match replica.query_own(freshness, query, deadline).await {
+            Ok((index, reply)) => Some(Ok(Receipt {
+                index,
+                answer: reply.bytes,
+            })),
+            Err(error) if error.is_transient() && Instant::now() + MIN_RELAY < deadline => None,
+            Err(error) => Some(Err(error.not_done())),
         }
     }
 

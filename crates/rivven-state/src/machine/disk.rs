@@ -37,6 +37,10 @@ impl<S: DiskState, F: Fn(&Path) -> Result<S, BoxError> + Send + Sync> Opener for
         false
     }
 
+    fn queries_may_block(&self) -> bool {
+        true
+    }
+
     fn open(&self, dir: &Path) -> Result<Option<Open>, Failure> {
         let state = run("open", || self.0(dir))?;
         let decode =

@@ -19,6 +19,9 @@ pub(crate) trait Opener: Send + Sync {
 
     fn is_in_memory(&self) -> bool;
 
+    /// Whether every query needs a thread that may block.
+    fn queries_may_block(&self) -> bool;
+
     /// Opens the replica in `dir`; `None` if it has no data.
     fn open(&self, dir: &Path) -> Result<Option<Open>, Failure>;
 

@@ -52,6 +52,10 @@ impl<S: State> Opener for InMemory<S> {
         true
     }
 
+    fn queries_may_block(&self) -> bool {
+        S::QUERIES_MAY_BLOCK
+    }
+
     fn open(&self, dir: &Path) -> Result<Option<Open>, Failure> {
         let path = dir.join(IMAGE_FILE);
         let file = match File::open(&path) {

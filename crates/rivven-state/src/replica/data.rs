@@ -4,7 +4,7 @@
 use std::{
     collections::BTreeMap,
     io::{self, Write},
-    sync::{Arc, Mutex, PoisonError, RwLock},
+    sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, Weak},
 };
 
 use bytes::Bytes;
@@ -15,12 +15,12 @@ use tokio::{
     time::Instant,
 };
 
-use super::{answers::Answers, files, readers::Readers, size::Size};
+use super::{answers::Answers, files, quick::QuickKinds, readers::Readers, size::Size};
 use crate::{
     group::Group,
     local::Local,
     machine::{
-        Checksums, Content, EffectKind, Failure, Hashing, Open, Opener, Program, Reply,
+        Checksums, Content, EffectKind, Failure, Hashing, Open, Opener, Program, Queried, Reply,
         image::{ImageWriter, TRAILER_PENDING, Trailer},
     },
     wire::{DataOrigin, Digest, ImageRequest, LastHash},
@@ -148,19 +148,23 @@ impl Notes {
     }
 }
 
+/// Replicas of a node by the name of their state. The node shares this value with the handles of its own program.
+pub(crate) struct OwnReplicas(pub(crate) BTreeMap<String, Weak<Replica>>);
+
 pub(crate) struct Replica {
     pub(crate) local: Arc<Local>,
     pub(crate) group: Group,
     pub(super) opener: Box<dyn Opener>,
     pub(super) program: Program,
     pub(super) size: Mutex<Size>,
-    /// Locked only by threads that may block, because the program's methods run under this lock.
+    /// Only threads that may block wait for this lock, because the program's methods run under it.
     data: RwLock<Option<Open>>,
     pub(super) answers: Mutex<Answers>,
     pub(super) notes: Mutex<Notes>,
     pub(super) outvoted: watch::Sender<Outvoted>,
     pub(super) expected: Mutex<Option<ExpectedImage>>,
     pub(super) readers: Readers,
+    quick: QuickKinds,
     /// Notified when a caller waits for commands to be applied. A follower that is gathering commands into a larger
     /// batch then applies them at once.
     pub(super) demand: Notify,
@@ -188,6 +192,7 @@ impl Replica {
             outvoted: watch::Sender::default(),
             expected: Mutex::default(),
             readers: Readers::default(),
+            quick: QuickKinds::default(),
             demand: Notify::new(),
             transfers: Arc::new(Semaphore::new(TRANSFERS)),
             pace: Arc::clone(pace),
@@ -242,14 +247,46 @@ impl Replica {
         let this = Arc::clone(self);
         self.readers.run(&self.local.node.tasks, move || {
             let data = this.data.read().unwrap_or_else(PoisonError::into_inner);
-            let open = data.as_ref().filter(|open| open.mark.index >= lowest)?;
-            let index = open.mark.index;
-            let queried = open.machine.query(&query, hashing);
-            // Release the lock first, so that commands can be applied while a query runs on a view of the state.
-            drop(data);
-            let reply = queried.and_then(|queried| queried.finish());
-            Some(QueryOutcome { index, reply })
+            this.run_query(data, &query, lowest, hashing)
         })
+    }
+
+    /// Runs `query` on this thread, if its kind is [quick](super::quick) and the data is free. Returns `None` if the query
+    /// needs [`Self::ask`].
+    pub(super) fn ask_at_once(&self, query: &[u8], lowest: u64) -> Option<QueryOutcome> {
+        if self.opener.queries_may_block() || !self.quick.includes(query) {
+            return None;
+        }
+        let outcome = self.run_query(self.data.try_read().ok()?, query, lowest, Hashing::Off)?;
+        // The query may have failed because of this thread: tokio's blocking calls panic in a task.
+        if outcome.reply.is_err() {
+            self.quick.ban(query);
+            return None;
+        }
+        Some(outcome)
+    }
+
+    fn run_query(
+        &self,
+        data: RwLockReadGuard<'_, Option<Open>>,
+        query: &[u8],
+        lowest: u64,
+        hashing: Hashing,
+    ) -> Option<QueryOutcome> {
+        let open = data.as_ref().filter(|open| open.mark.index >= lowest)?;
+        let index = open.mark.index;
+        let began = Instant::now();
+        let queried = open.machine.query(query, hashing);
+        // Release the lock first, so that commands can be applied while a query runs on a view of the state.
+        drop(data);
+        match &queried {
+            Ok(Queried::Done(_)) => self.quick.record(query, began.elapsed()),
+            // A state offers views because its queries can be slow.
+            Ok(Queried::OnView(_)) => self.quick.ban(query),
+            Err(_) => {}
+        }
+        let reply = queried.and_then(Queried::finish);
+        Some(QueryOutcome { index, reply })
     }
 
     /// Captures the current data, and returns a function that writes it as an image (a full copy of the state).

@@ -4,7 +4,10 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use rivven_types::codes;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::{
+    task::coop::consume_budget,
+    time::{Instant, sleep_until, timeout_at},
+};
 
 use super::{
     data::{QueryOutcome, Replica},
@@ -20,12 +23,15 @@ use crate::{
 /// query thread.
 const HURRY_AFTER: Duration = Duration::from_millis(20);
 
-/// A watch runs its query repeatedly, at most once per `WATCH_INTERVAL`.
+/// A watch repeats its query at once after the first change of the data, and then at most once per `WATCH_INTERVAL`.
 ///
 /// If the query is slow, the interval grows to `WATCH_REST_FACTOR` times the query's duration. The query therefore runs
 /// for at most a quarter of the time.
 const WATCH_INTERVAL: Duration = Duration::from_millis(10);
 const WATCH_REST_FACTOR: u32 = 4;
+
+/// A query that takes this long is slow: its watch rests before the first repeat too.
+const WATCH_SLOW_QUERY: Duration = Duration::from_millis(1);
 
 /// A watch stops waiting this long before its deadline, so that its last query has time to finish.
 const WATCH_MARGIN: Duration = Duration::from_secs(1);
@@ -43,6 +49,22 @@ impl Replica {
         self.query_from(lowest, query, hashing, deadline).await
     }
 
+    /// Like [`Self::query`], for the node's own program. A quick query runs in the task of the caller.
+    pub(crate) async fn query_own(
+        self: &Arc<Self>,
+        freshness: Freshness,
+        query: &Bytes,
+        deadline: Instant,
+    ) -> Result<(u64, Reply), StateError> {
+        // A loop of quick queries would otherwise never let another task run.
+        consume_budget().await;
+        let lowest = self.await_fresh(freshness, deadline).await?;
+        match self.ask_at_once(query, lowest) {
+            Some(outcome) => self.checked_reply(outcome),
+            None => Box::pin(self.query_from(lowest, query.clone(), Hashing::Off, deadline)).await,
+        }
+    }
+
     /// Waits until the reply to a query differs from the reply that the caller already has, and returns the new reply.
     pub(crate) async fn read_changed(
         self: &Arc<Self>,
@@ -54,6 +76,7 @@ impl Replica {
         let mut view = self.group.view.subscribe();
         let mut progress = self.local.progress.subscribe();
         let mut freshness = reading.freshness;
+        let mut is_repeat = false;
         loop {
             let lowest = self.await_fresh(freshness, deadline).await?;
             progress.mark_unchanged();
@@ -72,9 +95,14 @@ impl Replica {
             if !reading.may_wait {
                 return Ok(Replied::Unchanged);
             }
-            let rested = began + WATCH_INTERVAL.max(began.elapsed() * WATCH_REST_FACTOR);
+            let took = began.elapsed();
+            let rests = is_repeat || took >= WATCH_SLOW_QUERY;
+            is_repeat = true;
+            self.expect_commits();
             let change = async {
-                sleep_until(rested).await;
+                if rests {
+                    sleep_until(began + WATCH_INTERVAL.max(took * WATCH_REST_FACTOR)).await;
+                }
                 tokio::select! {
                     biased;
                     // The group's leader may have changed, so repeat the query with the freshness that the caller asked
@@ -110,10 +138,12 @@ impl Replica {
         }
         let answer =
             answer.map_err(|_| self.unavailable("the program's methods have not returned in time"))?;
-        let QueryOutcome { index, reply } = answer
-            .ok()
-            .flatten()
-            .ok_or_else(|| self.unavailable("this replica loads its data"))?;
+        let outcome = answer.ok().flatten();
+        self.checked_reply(outcome.ok_or_else(|| self.unavailable("this replica loads its data"))?)
+    }
+
+    fn checked_reply(&self, QueryOutcome { index, reply }: QueryOutcome) -> Result<(u64, Reply), StateError> {
+        let name = &self.local.name;
         let reply = reply.map_err(|failure| StateError::new(codes::QUERY_FAILED, name, failure))?;
         match reply.bytes.len() {
             size if size > MAX_REPLY_BYTES => {

@@ -3,6 +3,7 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use rivven_cluster::{Consistency, NodeId, RaftNode, monitoring::Role, services::BackupPart};
+use rivven_cluster_runtime::status::Stage;
 use rivven_types::codes;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -27,6 +28,17 @@ impl Replica {
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let leader = self.group.view.borrow().leader;
         leader.or_else(|| self.local.controller())
+    }
+
+    /// Whether the node of this replica still runs.
+    pub(crate) fn is_running(&self) -> bool {
+        let node = &self.local.node;
+        node.context.stage() != Stage::Stopped && !node.tasks.is_aborted()
+    }
+
+    /// Whether a handle with these types needs no check of them.
+    pub(crate) fn has_messages(&self, shapes: &Shapes) -> bool {
+        self.program.shapes.messages_hash == shapes.messages_hash
     }
 
     /// Returns a description of the structure of the state's types.
@@ -100,15 +112,7 @@ impl Replica {
         let needed = match freshness {
             Freshness::Local => self.replay_end(deadline).await,
             Freshness::AtLeast(index) => index,
-            Freshness::Linearizable => {
-                let raft = self.current_raft()?;
-                let read = raft.read_within(Consistency::Linearizable, remaining(deadline), Sequencer::last);
-                let read = timeout_at(deadline, self.with_leader_checks(read)).await;
-                let read = read.map_err(|_| {
-                    self.unavailable("no leader has answered in time, or this replica is far behind")
-                })?;
-                read.map_err(|error| self.unavailable(error))?.value
-            }
+            Freshness::Linearizable => Box::pin(self.last_committed(deadline)).await?,
         };
         let progress = self.await_index(needed, deadline).await;
         match progress.phase {
@@ -124,22 +128,42 @@ impl Replica {
         }
     }
 
+    /// Index of the last command that may have been acknowledged before this call.
+    async fn last_committed(&self, deadline: Instant) -> Result<u64, StateError> {
+        let raft = self.current_raft()?;
+        let read = raft.read_within(Consistency::Linearizable, remaining(deadline), Sequencer::last);
+        let read = timeout_at(deadline, self.with_leader_checks(read)).await;
+        let read = read
+            .map_err(|_| self.unavailable("no leader has answered in time, or this replica is far behind"))?;
+        Ok(read.map_err(|error| self.unavailable(error))?.value)
+    }
+
     /// Waits until the replica has applied the command at `index`, or until `deadline`.
     ///
     /// Returns without further waiting if the replica is opening its data, is copying the data of another replica, or
     /// has stopped.
     pub(super) async fn await_index(&self, index: u64, deadline: Instant) -> Progress {
-        let mut progress = self.local.progress.subscribe();
         let has_ended = |now: &Progress| match now.phase {
             Phase::Applying => now.index >= index,
             Phase::Searching => false,
             Phase::Opening | Phase::Refilling(_) | Phase::Stopped { .. } => true,
         };
-        if !has_ended(&progress.borrow()) {
-            self.demand.notify_one();
+        let current = self.local.progress.borrow().clone();
+        if has_ended(&current) {
+            return current;
         }
+        let mut progress = self.local.progress.subscribe();
+        self.demand.notify_one();
+        self.expect_commits();
         drop(timeout_at(deadline, progress.wait_for(has_ended)).await);
         progress.borrow().clone()
+    }
+
+    /// Makes the leader tell this node of the next commits at once, because a caller waits for them.
+    pub(super) fn expect_commits(&self) {
+        if let Some(raft) = &self.group.view.borrow().raft {
+            raft.expect_commits();
+        }
     }
 
     /// Returns the local `RaftNode` of the state's Raft group. Fails unless this node is an up-to-date member of both

@@ -279,6 +279,7 @@ impl Replica {
         entry: Entry,
         deadline: Instant,
     ) -> Result<Sequenced, StateError> {
+        raft.expect_commits();
         let options = ProposeOptions::within(remaining(deadline));
         let sequenced = self.with_leader_checks(raft.propose_with(entry, options)).await;
         sequenced.map_err(|error: ProposeError| {

@@ -1,12 +1,22 @@
-//! Handles of states: large answers, a node without the state, and types that decode to another value.
+//! Handles of states: large answers, a node without the state, types that decode to another value, and the threads of
+//! queries.
 
-use std::{collections::VecDeque, sync::RwLock};
+use std::{
+    collections::VecDeque,
+    sync::{
+        RwLock,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    thread,
+    time::Duration,
+};
 
 use cluster_rig::Rig;
 use futures_util::future::{join_all, try_join_all};
 use rivven_cluster::{Cluster, duties::MetadataOnly};
-use rivven_state::{Messages, prelude::*};
+use rivven_state::{Messages, Replicated, prelude::*};
 use serde::{Deserialize, Serialize};
+use tokio::{task::yield_now, time::Instant};
 
 use crate::{LIMIT, code};
 
@@ -239,4 +249,117 @@ async fn slow_queries_of_a_view_delay_nothing_and_a_handle_of_another_type_is_re
     let (slow, ()) = tokio::join!(try_join_all((0..8).map(|_| sum.query(Local, true))), others);
     assert!(slow.unwrap().iter().any(|total| *total < 19));
     node.shutdown().await;
+}
+
+/// Keeps the `apply` of [`Threads`] from returning.
+static HOLDS_APPLY: AtomicBool = AtomicBool::new(false);
+static IS_APPLYING: AtomicBool = AtomicBool::new(false);
+
+/// State whose queries return the thread on which they run.
+#[derive(Serialize, Deserialize)]
+struct Threads<const MAY_BLOCK: bool>(u8);
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+enum Ask {
+    Quick,
+    Slow,
+    Panics,
+}
+
+impl<const MAY_BLOCK: bool> State for Threads<MAY_BLOCK> {
+    type Command = ();
+    type Answer = ();
+    /// The number is the first byte, and so acts like the variant of an enum.
+    type Query = (u8, Ask);
+    type Reply = String;
+
+    const QUERIES_MAY_BLOCK: bool = MAY_BLOCK;
+
+    fn apply(&mut self, (): ()) {
+        IS_APPLYING.store(true, SeqCst);
+        while HOLDS_APPLY.load(SeqCst) {
+            thread::yield_now();
+        }
+    }
+
+    fn query(&self, (_, ask): (u8, Ask)) -> String {
+        let began = Instant::now();
+        while matches!(ask, Ask::Slow) && began.elapsed() < Duration::from_micros(200) {}
+        assert!(!matches!(ask, Ask::Panics), "bad query");
+        this_thread()
+    }
+}
+
+fn this_thread() -> String {
+    format!("{:?}", thread::current().id())
+}
+
+/// Whether one of `count` queries runs on the thread of the caller.
+async fn runs_here<const MAY_BLOCK: bool>(
+    state: &Replicated<Threads<MAY_BLOCK>>,
+    query: (u8, Ask),
+    count: usize,
+) -> bool {
+    for _ in 0..count {
+        if state.query(Local, query).await.unwrap() == this_thread() {
+            return true;
+        }
+    }
+    false
+}
+
+/// Returns a kind of queries that has become quick. On a busy machine, some kinds may seem slow.
+async fn quick_kind(state: &Replicated<Threads<false>>) -> u8 {
+    for kind in 1..=u8::MAX {
+        if runs_here(state, (kind, Ask::Quick), 200).await {
+            return kind;
+        }
+    }
+    panic!("no query runs in the task that asks")
+}
+
+/// One thread runs the node and the test, so a query that waited on it for the `apply` would stop both.
+#[tokio::test]
+async fn only_quick_queries_of_the_own_program_run_in_the_task_that_asks() {
+    let rig = Rig::new(1);
+    let builder = Cluster::builder(rig.config(1)).state("plain", Threads::<false>(0));
+    let builder = builder.state("blocking", Threads::<true>(0));
+    let node = builder.start().await.unwrap();
+    node.wait_ready(LIMIT).await.unwrap();
+    let plain = node.state::<Threads<false>>("plain").unwrap().with_timeout(LIMIT);
+    assert!(!runs_here(&plain, (0, Ask::Quick), 64).await);
+    let kind = quick_kind(&plain).await;
+
+    let client = rig.client().await;
+    let of_client = client.state::<Threads<false>>("plain").unwrap();
+    assert!(!runs_here(&of_client.with_timeout(LIMIT), (kind, Ask::Quick), 3).await);
+    let blocking = node.state::<Threads<true>>("blocking").unwrap();
+    assert!(!runs_here(&blocking.with_timeout(LIMIT), (kind, Ask::Quick), 200).await);
+
+    plain.query(Local, (kind, Ask::Slow)).await.unwrap();
+    assert!(!runs_here(&plain, (kind, Ask::Slow), 100).await);
+
+    let kind = quick_kind(&plain).await;
+    assert_eq!(
+        code(plain.query(Local, (kind, Ask::Panics)).await),
+        "query-failed"
+    );
+
+    let kind = quick_kind(&plain).await;
+    HOLDS_APPLY.store(true, SeqCst);
+    let during_apply = async {
+        while !IS_APPLYING.load(SeqCst) {
+            yield_now().await;
+        }
+        let hasty = plain.with_timeout(Duration::from_millis(50));
+        let replied = hasty.query(Local, (kind, Ask::Quick)).await;
+        HOLDS_APPLY.store(false, SeqCst);
+        replied
+    };
+    let (applied, replied) = tokio::join!(plain.propose(()), during_apply);
+    applied.unwrap();
+    assert_eq!(code(replied), "state-unavailable");
+
+    node.shutdown().await;
+    assert_eq!(code(plain.query(Local, (kind, Ask::Quick)).await), "not-running");
 }
