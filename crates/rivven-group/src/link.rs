@@ -130,7 +130,7 @@ impl Link {
                     }
                 },
                 () = sleep_until(deadline) => return Err(GroupError::NoCoordinator { cause }),
-                () = sleep_until(due), if attempts.len() < MAX_ATTEMPTS => {
+                () = until(due), if attempts.len() < MAX_ATTEMPTS => {
                     due = Instant::now() + next_request.wait + hedge_delay;
                     attempts.push(self.attempt(count, next_request, deadline).boxed());
                     (next_request, count) = (&prompt, count + 1);
@@ -172,6 +172,13 @@ impl Link {
             .chain(others.copied().map(Some))
             .collect();
         *order.get(number % order.len())?
+    }
+}
+
+/// Waits until `time`. A timer would round a time that has come up to the next millisecond.
+async fn until(time: Instant) {
+    if Instant::now() < time {
+        sleep_until(time).await;
     }
 }
 

@@ -21,7 +21,7 @@ const WAIT: Duration = Duration::from_secs(7);
 const INTERVAL: Duration = Duration::from_millis(200);
 
 impl Group {
-    /// Stops the member `name` with [`GroupError::Evicted`] at its next heartbeat. The member's partitions move once it
+    /// Stops the member `name` with [`GroupError::Evicted`]. The member's partitions move once it
     /// has released them, or once its session has ended. The evicted process can join again after a restart.
     ///
     /// Returns whether the member has left within 7 s. Fails with [`GroupError::UnknownMember`] if there is no such

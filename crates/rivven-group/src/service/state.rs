@@ -78,12 +78,21 @@ impl Active {
     pub(super) async fn answer(&self, request: &Request, room: Option<Room>) -> Result<Answer, Rejection> {
         let now = Instant::now();
         let handled = {
-            let State { core, troubles, .. } = &mut *lock(&self.state);
+            let State {
+                core,
+                troubles,
+                waiting,
+                ..
+            } = &mut *lock(&self.state);
             let timeout = core.poll_timeout();
             let fits = room.map_or(Ok(()), |room| core.check_room(request, room));
             let handled = fits.and_then(|()| core.handle_request(now, request));
             if core.has_work() || core.poll_timeout() != timeout {
                 self.work.notify_one();
+            }
+            // A successor or an eviction is news for the member's waiting heartbeat, although nothing is written.
+            if matches!(handled, Err(Answer::Taken(_))) || matches!(request.step, Step::Evict) {
+                waiting.remove(&(request.group.clone(), request.member.name.clone()));
             }
             let trouble = Trouble {
                 untaken: request.untaken,

@@ -360,6 +360,43 @@ fn a_worker_that_confirms_all_the_time_still_extends_its_session() {
 }
 
 #[test]
+fn a_worker_leaves_without_waiting_for_a_timer() {
+    let mut rig = Rig::new(2);
+    let now = rig.now;
+    let mut worker = WorkerState::new(now, "g", member("a"), Subscription::topics(["t"]));
+    let answer = rig.send(&worker.poll_request(now).unwrap());
+    worker.handle_answer(now, answer);
+    let claims: Vec<_> = std::iter::from_fn(|| worker.poll_claim(now)).collect();
+    worker.poll_request(now).unwrap();
+    worker.stop(now, None);
+    assert_eq!(worker.due(now), None, "the coordinator has nothing to learn yet");
+
+    let mut last = None;
+    for (partition, token, _) in claims {
+        worker.handle_drop(now, partition, token);
+        assert_eq!(worker.due(now), Some(now));
+        last = worker.poll_request(now);
+    }
+    let leave = last.unwrap();
+    assert_matches!(leave.step, Step::Leave { .. });
+    worker.handle_answer(now, rig.send(&leave));
+    assert_eq!(worker.due(now), Some(now));
+    assert!(worker.poll_request(now).is_none());
+}
+
+#[test]
+fn a_successor_names_its_predecessor_at_once_and_then_pauses() {
+    let now = Instant::now();
+    let mut worker = WorkerState::new(now, "g", member("a"), Subscription::topics(["t"]));
+    let is_due_at_once = [(); 2].map(|()| {
+        worker.poll_request(now).unwrap();
+        worker.handle_answer(now, Answer::Taken("other".into()));
+        worker.due(now) == Some(now)
+    });
+    assert_eq!(is_due_at_once, [true, false]);
+}
+
+#[test]
 fn the_largest_group_is_stored_in_valid_transactions_and_admits_no_more() {
     let mut rig = Rig::new(100_000);
     for name in 0..20_000 {

@@ -22,8 +22,8 @@ use crate::{
 /// Number of heartbeats per session.
 pub(crate) const HEARTBEATS: u32 = 8;
 
-/// Wait time of a heartbeat that carries news. The worker never abandons such a heartbeat, so constant news cannot keep
-/// the session from being extended.
+/// Wait time of a heartbeat that carries news. The worker abandons such a heartbeat only to leave, so constant news
+/// cannot keep the session from being extended.
 const SHORT_WAIT: Duration = Duration::from_millis(1);
 
 /// Pause between two joins.
@@ -134,11 +134,17 @@ impl WorkerState {
             (Answer::Unchanged, Phase::Member { session, until, .. }) => *until = sent + validity(*session),
             (Answer::Unchanged, _) | (_, Phase::Left) => {}
             (Answer::Assigned(assignment), _) => self.adopt(now, sent, assignment),
-            (Answer::Left, _) => self.phase = Phase::Left,
+            (Answer::Left, _) => {
+                self.phase = Phase::Left;
+                self.due = now;
+            }
             // Only a process in its first session may take over a name. Otherwise two processes would displace each
             // other forever.
             (Answer::Taken(other), Phase::Joining { replaces }) if self.attempt == 1 => {
-                *replaces = Some(other)
+                // Only a join that names the other process makes that one leave.
+                if replaces.replace(other).is_none() {
+                    self.due = now;
+                }
             }
             (Answer::Taken(_) | Answer::Replaced, _) => self.stop(now, Some(GroupError::Replaced)),
             (Answer::Evicted, _) => self.stop(now, Some(GroupError::Evicted)),
@@ -240,7 +246,7 @@ impl WorkerState {
         if !mem::replace(&mut self.is_stopping, true) {
             self.failure = failure;
             self.replace_assigned(now, Grants::new());
-            self.has_news = true;
+            self.has_news |= self.can_leave();
         }
     }
 
@@ -263,7 +269,7 @@ impl WorkerState {
         let has_news = mem::take(&mut self.has_news);
         let (step, wait) = match &self.phase {
             Phase::Left => return None,
-            _ if self.is_stopping && self.revoked.is_empty() => {
+            _ if self.can_leave() => {
                 let keeps_share = self.member.is_named();
                 (Step::Leave { keeps_share }, Duration::ZERO)
             }
@@ -302,7 +308,14 @@ impl WorkerState {
     pub(crate) fn due(&self, now: Instant) -> Option<Instant> {
         match self.in_flight {
             None if self.is_paused && !self.is_stopping => Some(now + *TIMEOUTS.end()),
-            Some((_, wait)) => (self.has_news && wait > SHORT_WAIT).then_some(now),
+            Some((_, wait)) => {
+                let awaited = if self.can_leave() {
+                    Duration::ZERO
+                } else {
+                    SHORT_WAIT
+                };
+                (self.has_news && wait > awaited).then_some(now)
+            }
             None => Some(if self.has_news { now } else { self.due }),
         }
     }
@@ -351,6 +364,10 @@ impl WorkerState {
             Phase::Member { session, .. } => session / HEARTBEATS,
             Phase::Joining { .. } | Phase::Left => JOIN_PAUSE,
         }
+    }
+
+    fn can_leave(&self) -> bool {
+        self.is_stopping && self.revoked.is_empty()
     }
 
     fn adopt(&mut self, now: Instant, sent: Instant, assignment: Assignment) {
