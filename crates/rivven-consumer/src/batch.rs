@@ -37,6 +37,10 @@ const MAX_NOTICES: usize = 64;
 /// heartbeats. Tokio's own budget would not do, because it counts calls, however long the program works between them.
 const TIME_SLICE: Duration = Duration::from_millis(10);
 
+/// Time for which a consumer that has records at hand does not look for new claims or due commits. A look costs several
+/// times as much as the delivery of a record.
+const LOOK_INTERVAL: Duration = Duration::from_millis(1);
+
 /// Result of [`BatchConsumer::next`].
 #[derive(Debug)]
 #[non_exhaustive]
@@ -84,6 +88,8 @@ pub struct BatchConsumer {
     repeats: BTreeMap<Key, Instant>,
     /// Time of the first event of the current [`TIME_SLICE`].
     slice_start: Option<Instant>,
+    /// Last time at which all sources of events had nothing to go before the fetched records.
+    looked: Instant,
     tasks: Tasks,
 }
 
@@ -194,6 +200,7 @@ impl BatchConsumer {
             woken,
             repeats: BTreeMap::new(),
             slice_start: None,
+            looked: Instant::now(),
             tasks,
         })
     }
@@ -208,9 +215,14 @@ impl BatchConsumer {
     /// # Errors
     /// [`ConsumeError`]. The call can be repeated.
     pub async fn next(&mut self, max_records: usize) -> Result<Event, ConsumeError> {
-        let ended_slice = self.slice_start.take_if(|start| start.elapsed() >= TIME_SLICE);
+        let now = Instant::now();
+        let ended_slice = self.slice_start.take_if(|start| now - *start >= TIME_SLICE);
         if ended_slice.is_some() {
             yield_now().await;
+        } else if self.has_only_records(now)
+            && let Some(event) = self.gather(max_records.max(1))
+        {
+            return Ok(event);
         }
         loop {
             if let Some(error) = self.deferred.take() {
@@ -227,7 +239,10 @@ impl BatchConsumer {
                 Some(notice) = self.notices.recv() => event = self.handle(notice)?,
                 Some(error) = self.failures.recv() => return Err(error.into()),
                 claim = self.worker.next() => event = self.take(claim?),
-                () = ready(()), if has_records => event = self.gather(max_records.max(1)),
+                () = ready(()), if has_records => {
+                    self.looked = Instant::now();
+                    event = self.gather(max_records.max(1));
+                }
                 (key, read) = self.reader.next(), if !has_records => self.handle_read(key, read)?,
             }
             if let Some(event) = event {
@@ -323,6 +338,12 @@ impl BatchConsumer {
     fn owner_of(&mut self, partition: &Partition) -> Option<&mut Owned> {
         let owned = self.owned.get_mut(&partition.key());
         owned.filter(|owned| owned.partition.as_ref() == Some(partition))
+    }
+
+    /// Whether fetched records are at hand, and nothing can have to go before them.
+    fn has_only_records(&self, now: Instant) -> bool {
+        let has_news = self.deferred.is_some() || !self.woken.is_empty() || !self.notices.is_empty();
+        !self.fetched.is_empty() && !has_news && now - self.looked < LOOK_INTERVAL
     }
 
     /// Builds a batch from the fetched records, and from the results of reads that have already completed.
