@@ -1,12 +1,15 @@
 //! Steps of a leader: from its disk to its followers, and below the watermark.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Weak},
+};
 
 use rivven_cluster::{Lapsed, Lead};
 use tokio::{sync::watch, time::Instant};
 
-use super::state::{Due, Leading, Node, Replica, Status, Watched};
-use crate::{Batch, protocol::Leader};
+use super::state::{Commit, Due, Leading, Node, Replica, Status, Watched};
+use crate::{Batch, protocol::Leader, wire::MAX_READ_BYTES};
 
 impl Leading {
     pub(super) fn new(lead: Lead, core: Leader) -> Self {
@@ -22,6 +25,7 @@ impl Leading {
             is_releasing: false,
             tail: VecDeque::new(),
             permits: VecDeque::new(),
+            next_commit: Weak::new(),
             status: watch::Sender::new(status),
             wake: Arc::default(),
             watched: Watched::default(),
@@ -60,6 +64,7 @@ impl Leading {
             watermark: self.core.watermark(),
             are_too_few: refusal == Some(Lapsed::TooFewInSync),
         };
+        self.pass_to_readers(status.watermark.offset);
         // Too few replicas may last for hours, and their followers can read from the disk.
         let keep_from = if status.are_too_few {
             u64::MAX
@@ -81,6 +86,23 @@ impl Leading {
             timeout: self.core.poll_timeout(),
             lease: refusal.is_some() && !status.are_too_few && !self.core.is_settled(),
             report: self.core.wanted_in_sync(status.are_too_few).is_some(),
+        }
+    }
+
+    /// Place that gets the next batches that are committed.
+    pub(super) fn await_commit(&mut self) -> Arc<Commit> {
+        let commit = self.next_commit.upgrade().unwrap_or_default();
+        self.next_commit = Arc::downgrade(&commit);
+        commit
+    }
+
+    /// Gives the batches of the tail below `watermark` to the readers that wait.
+    fn pass_to_readers(&mut self, watermark: u64) {
+        let count = self.tail.partition_point(|batch| batch.end() <= watermark);
+        if count > 0
+            && let Some(commit) = std::mem::take(&mut self.next_commit).upgrade()
+        {
+            commit.get_or_init(|| Batch::first_within(self.tail.range(..count), MAX_READ_BYTES));
         }
     }
 

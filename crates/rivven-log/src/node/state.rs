@@ -5,7 +5,7 @@ use std::{
     io,
     ops::Range,
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock, Weak,
         atomic::{AtomicBool, AtomicU64, AtomicUsize},
     },
     time::Duration,
@@ -501,11 +501,17 @@ pub(super) struct Leading {
     pub(super) tail: VecDeque<Batch>,
     /// Permits for the bytes of the tail, in the order of their offsets.
     pub(super) permits: VecDeque<HeldPermits>,
+    /// Place for the next batches that leave the tail, while readers wait for them.
+    pub(super) next_commit: Weak<Commit>,
     pub(super) status: watch::Sender<Status>,
     /// Wakes the supervisor.
     pub(super) wake: Arc<Notify>,
     pub(super) watched: Watched,
 }
+
+/// First batches of one rise of the watermark. The readers that wait for it own them, so they need no read of the store,
+/// and a partition without readers keeps nothing.
+pub(super) type Commit = OnceLock<Vec<Batch>>;
 
 impl State {
     pub(super) fn is_assigned(&self) -> bool {

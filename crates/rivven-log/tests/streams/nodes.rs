@@ -50,6 +50,8 @@ pub(crate) struct Disk {
     pub(crate) fails_next_deletion: AtomicBool,
     /// Bytes appended since the node has started.
     pub(crate) written: AtomicU64,
+    /// Number of reads of batches since the node has started.
+    pub(crate) reads: AtomicU64,
     /// Number of checks for lost files that are under way.
     pub(crate) checking: AtomicU64,
     /// Directory that the next checkpoint moves first, and its new place.
@@ -430,6 +432,7 @@ impl StoredLog for Faulty<Box<dyn StoredLog>> {
     }
 
     fn read(&self, offset: u64, max_bytes: usize) -> io::Result<Vec<Batch>> {
+        self.1.reads.fetch_add(1, Ordering::SeqCst);
         self.0.read(offset, max_bytes)
     }
 

@@ -11,7 +11,7 @@ use crate::{
     error::Refusal,
     node::{
         backups::restoring,
-        state::{Node, Replica, Status},
+        state::{Commit, Leading, Node, Replica, Status},
     },
     protocol::Watermark,
     wire::Target,
@@ -123,6 +123,11 @@ impl Led {
             }
             checked => checked.map(drop),
         }
+    }
+
+    /// Place that gets the next batches that are committed. `None` if the leadership has ended.
+    pub(super) fn await_commit(&self) -> Option<Arc<Commit>> {
+        self.replica.leading(self.lead.epoch(), Leading::await_commit)
     }
 
     /// Waits until the high watermark satisfies `is_reached`. Fails if the leadership ends first, or if too few

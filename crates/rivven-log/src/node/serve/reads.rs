@@ -14,7 +14,7 @@ use super::led::{Led, NEW_LEADER_TIMEOUT, Stop};
 use crate::{
     Batch,
     error::Refusal,
-    node::state::Node,
+    node::state::{Commit, Node},
     protocol::Storage,
     wire::{
         MAX_PIECES, MAX_READ_BYTES, READS_AT_ONCE, ReadManyRequest, ReadManyResponse, ReadRequest,
@@ -46,10 +46,12 @@ pub(super) async fn read_many(
     let mut parts: Vec<_> = parts
         .map(|(target, offset)| (find(&target), target, offset))
         .collect();
+    let mut commits = Vec::new();
     if parts
         .iter()
         .all(|(led, _, offset)| is_at_end(led.as_ref(), *offset))
     {
+        commits.extend(parts.iter().map(|(led, ..)| led.as_ref()?.await_commit()));
         let changes = parts
             .iter_mut()
             .filter_map(|(led, _, offset)| Some((led.as_mut()?, *offset)));
@@ -57,7 +59,7 @@ pub(super) async fn read_many(
         let wait = Duration::from_millis(request.wait_ms.into());
         let _ = idle(timeout(wait, changes.next())).await;
     }
-    let news = (0..)
+    let news = (0_u32..)
         .zip(parts)
         .filter(|(_, (led, _, offset))| !is_at_end(led.as_ref(), *offset));
     let news: Vec<_> = news.collect();
@@ -73,9 +75,11 @@ pub(super) async fn read_many(
             takes_attributes: true,
             takes_placeholders: false,
         };
-        read_part(Arc::clone(node), index, has_records.then_some(request))
+        let commit = commits.get_mut(index as usize).and_then(Option::take);
+        read_part(Arc::clone(node), index, has_records.then_some(request), commit)
     });
     let mut reads = stream::iter(Vec::from_iter(reads)).buffered(READS_AT_ONCE);
+    drop(commits);
     let mut answers = Vec::new();
     let mut bytes = 0;
     while bytes < MAX_READ_BYTES
@@ -104,9 +108,14 @@ async fn beyond(led: &mut Led, offset: u64) {
         .await;
 }
 
-async fn read_part(node: Arc<Node>, index: u32, request: Option<ReadRequest>) -> (u32, Option<ReadResponse>) {
+async fn read_part(
+    node: Arc<Node>,
+    index: u32,
+    request: Option<ReadRequest>,
+    commit: Option<Arc<Commit>>,
+) -> (u32, Option<ReadResponse>) {
     let response = async {
-        timeout(SHARED_READ_TIMEOUT, Box::pin(read(&node, request?)))
+        timeout(SHARED_READ_TIMEOUT, Box::pin(read_with(&node, request?, commit)))
             .await
             .ok()?
             .ok()
@@ -115,6 +124,15 @@ async fn read_part(node: Arc<Node>, index: u32, request: Option<ReadRequest>) ->
 }
 
 pub(super) async fn read(node: &Arc<Node>, request: ReadRequest) -> Result<ReadResponse, Stop> {
+    read_with(node, request, None).await
+}
+
+/// Serves a read. `commit` may have its batches, if the caller has waited for them.
+async fn read_with(
+    node: &Arc<Node>,
+    request: ReadRequest,
+    mut commit: Option<Arc<Commit>>,
+) -> Result<ReadResponse, Stop> {
     let mut led = Led::find(node, &request.target)?;
     let offset = request.offset.unwrap_or(u64::MAX);
     let mut watermark = led.status.borrow().watermark;
@@ -129,6 +147,7 @@ pub(super) async fn read(node: &Arc<Node>, request: ReadRequest) -> Result<ReadR
         watermark = current.await.map_err(|_| Lapsed::Unconfirmed)??;
     }
     if offset == watermark.offset {
+        commit = led.await_commit();
         let wait = Duration::from_millis(request.wait_ms.into());
         let more = async {
             let status = led
@@ -143,11 +162,12 @@ pub(super) async fn read(node: &Arc<Node>, request: ReadRequest) -> Result<ReadR
     }
     let max_bytes = MAX_READ_BYTES.min(request.max_bytes as usize);
     let start = lock(&led.replica.state).start();
-    let (start, batches) = match (start..watermark.offset).contains(&offset) {
-        true => stored(node, &led, offset, max_bytes, request.takes_placeholders)
+    let (start, batches) = match commit.and_then(|commit| committed(&commit, offset, max_bytes)) {
+        _ if !(start..watermark.offset).contains(&offset) => (start, Vec::new()),
+        Some(batches) => (start, batches),
+        None => stored(node, &led, offset, max_bytes, request.takes_placeholders)
             .await
             .map(|(stored, batches)| (start.max(stored), batches))?,
-        false => (start, Vec::new()),
     };
     let is_current = watermark.is_current && led.lead.check().is_ok();
     let end = watermark.offset.max(start);
@@ -166,6 +186,13 @@ pub(super) async fn read(node: &Arc<Node>, request: ReadRequest) -> Result<ReadR
         end: is_current.then_some(end),
         batches: batches.into_iter().filter(|batch| batch.end() <= end).collect(),
     })
+}
+
+/// Batches of `commit`, if they begin at `offset`.
+fn committed(commit: &Commit, offset: u64, max_bytes: usize) -> Option<Vec<Batch>> {
+    let intact = commit.get()?.iter().take_while(|batch| !batch.is_placeholder());
+    let batches = Batch::first_within(intact, max_bytes);
+    (batches.first()?.offset() == offset).then_some(batches)
 }
 
 /// Reads stored batches from `offset` on. Returns the start offset of the log, and the batches.
