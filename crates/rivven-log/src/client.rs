@@ -1,5 +1,6 @@
 //! [`LogClient`]: appends and reads, on a node or in another program.
 
+mod ahead;
 mod appender;
 mod backup;
 mod gather;

@@ -11,11 +11,15 @@ use std::{
 
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use rivven_cluster::{NodeId, Position, TopicId, transport::CallCtx};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    task::yield_now,
+    time::{Instant, sleep},
+};
 
 use super::{
+    ahead::Ahead,
     handle::PartitionLog,
-    reader::{self, Fetched, MAX_WAIT, POLL_INTERVAL},
+    reader::{self, Fetched, MAX_WAIT, POLL_INTERVAL, Record},
     route::Link,
 };
 use crate::{
@@ -40,7 +44,8 @@ struct Ticket {
 }
 
 /// Reader that follows any set of partitions of one cluster, each from its own position. It detects a truncated log in
-/// the same way as [`PartitionLog::read_after`]. One call reads up to 1,024 partitions of a leader.
+/// the same way as [`PartitionLog::read_after`]. One call reads up to 1,024 partitions of a leader. While the reader
+/// is behind, the next call runs while the program works on the last records.
 ///
 /// ```no_run
 /// # async fn run(client: rivven_log::LogClient) -> Result<(), rivven_log::LogError> {
@@ -70,6 +75,16 @@ struct Entry {
     position: Position,
     /// Serial number of the partition's current [`Ticket`].
     serial: u64,
+    /// Whether the last read has ended before the end of the log.
+    is_behind: bool,
+}
+
+/// Way in which a call runs.
+#[derive(Clone, Copy)]
+enum Run {
+    /// Within [`Reader::next`].
+    Awaited,
+    Ahead,
 }
 
 /// Running call that reads several partitions from one leader.
@@ -94,6 +109,7 @@ impl Reader {
                 link,
                 position,
                 serial,
+                is_behind: false,
             },
         );
         self.idle.push_back(Ticket { key, serial });
@@ -115,23 +131,38 @@ impl Reader {
                 let Some(entry) = self.entries.get_mut(&key).filter(|entry| entry.serial == serial) else {
                     continue;
                 };
-                match result.as_ref().map(|fetched| fetched.records.last()) {
-                    Ok(None) => {
-                        self.idle.push_back(ticket);
-                        continue;
-                    }
-                    Ok(Some(last)) => {
-                        entry.position = last.position_after();
-                        self.idle.push_back(ticket);
-                    }
-                    Err(_) => self.remove(key),
+                let Ok(fetched) = &result else {
+                    self.remove(key);
+                    return (key, result);
+                };
+                let Some(after) = fetched.records.last().map(Record::position_after) else {
+                    self.idle.push_back(ticket);
+                    continue;
+                };
+                // These records have been here before, and the next call has begun.
+                if entry.position == after {
+                    return (key, result);
                 }
-                return (key, result);
+                // A program that wants only a few records causes one read.
+                let was_behind = entry.is_behind;
+                entry.is_behind = fetched.more_from().is_some();
+                entry.position = after;
+                let reads_ahead = was_behind && entry.is_behind && self.ready.is_empty();
+                self.idle.push_back(ticket);
+                if !reads_ahead {
+                    return (key, result);
+                }
+                // The records wait in the queue, because this future may be dropped.
+                self.ready.push_front((ticket, result));
+                if poll_fn(|cx| Poll::Ready(self.poll_calls(cx))).await.is_pending() {
+                    self.call(Run::Ahead).await;
+                    yield_now().await;
+                }
             }
-            // Collect the finished calls first. `self.call()` may cancel and replace a call, and would then lose an
+            // Collect the finished calls first. `Self::call` may cancel and replace a call, and would then lose an
             // answer that has already arrived.
             if poll_fn(|cx| Poll::Ready(self.poll_calls(cx))).await.is_pending() {
-                self.call().await;
+                self.call(Run::Awaited).await;
                 poll_fn(|cx| self.poll_calls(cx)).await;
             }
         }
@@ -143,7 +174,7 @@ impl Reader {
 
     /// Starts reading the partitions that have no read in flight, grouped by leader. If a running call to the same
     /// leader has room for these partitions, cancels that call and starts one combined call instead.
-    async fn call(&mut self) {
+    async fn call(&mut self, run: Run) {
         let links = self
             .idle
             .iter()
@@ -165,14 +196,15 @@ impl Reader {
             parts.retain(|ticket| self.entry(*ticket).is_some());
             let calls = parts
                 .chunks(MAX_PIECES)
-                .filter_map(|parts| self.share(leader, parts));
+                .filter_map(|parts| self.share(leader, parts, run));
             let calls: Vec<_> = calls.collect();
             self.shared.extend(calls);
         }
     }
 
-    fn share(&self, leader: NodeId, parts: &[Ticket]) -> Option<Shared> {
-        let link = Arc::clone(&self.entry(*parts.first()?)?.link);
+    fn share(&self, leader: NodeId, parts: &[Ticket], run: Run) -> Option<Shared> {
+        let first = &self.entry(*parts.first()?)?.link;
+        let link = Arc::clone(first);
         let entries = parts.iter();
         let entries = entries.filter_map(|ticket| self.entry(*ticket));
         let request = ReadManyRequest {
@@ -196,7 +228,10 @@ impl Reader {
         Some(Shared {
             leader,
             parts: parts.to_vec(),
-            answer: answer.boxed(),
+            answer: match run {
+                Run::Awaited => answer.boxed(),
+                Run::Ahead => Ahead::start(first, answer).map(Option::flatten).boxed(),
+            },
         })
     }
 

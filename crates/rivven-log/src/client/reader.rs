@@ -4,9 +4,15 @@ use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use rivven_cluster::{LeaderEpoch, Position};
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    task::yield_now,
+    time::{Instant, sleep_until},
+};
 
-use super::route::{LONGEST_TIME, Link};
+use super::{
+    ahead::Ahead,
+    route::{LONGEST_TIME, Link},
+};
 use crate::{
     Batch, LogError,
     protocol::truncation,
@@ -63,19 +69,34 @@ pub struct Fetched {
 
 impl Fetched {
     pub(super) fn from_offset(offset: u64, ReadResponse { start, end, batches }: ReadResponse) -> Self {
-        let records = batches.iter().flat_map(records_of);
-        let records = records.filter(|record| record.offset >= offset).collect();
+        let count = batches.iter().map(|batch| batch.header().count as usize).sum();
+        let mut records = Vec::with_capacity(count);
+        for batch in &batches {
+            records.extend(records_of(batch).filter(|record| record.offset >= offset));
+        }
         Self { records, start, end }
+    }
+
+    /// Position after these records, if the log has further ones already.
+    pub(super) fn more_from(&self) -> Option<Position> {
+        let position = self.records.last()?.position_after();
+        (position.offset < self.end?).then_some(position)
     }
 }
 
 /// Reader that follows a log. From [`PartitionLog::follow`](crate::PartitionLog::follow) or
 /// [`PartitionLog::resume`](crate::PartitionLog::resume).
+///
+/// While it is behind the end of the log, it reads up to 1 MiB ahead of the records that it has at hand.
 #[derive(Debug)]
 pub struct Tail {
     link: Arc<Link>,
     position: Position,
     fetched: VecDeque<Record>,
+    /// Position after `fetched`, if the log has records there that no read has asked for.
+    more_from: Option<Position>,
+    /// Read of the records after `fetched`.
+    ahead: Option<Ahead<Result<Fetched, LogError>>>,
 }
 
 impl Tail {
@@ -84,6 +105,8 @@ impl Tail {
             link,
             position,
             fetched: VecDeque::new(),
+            more_from: None,
+            ahead: None,
         }
     }
 
@@ -95,14 +118,36 @@ impl Tail {
     /// [`LogError`]. After [`LogError::Unavailable`], call again to continue. [`LogError::OffsetOutOfRange`] says that
     /// retention has overtaken this reader, and [`LogError::Truncated`] that the log has lost records that it has read.
     pub async fn next(&mut self) -> Result<Record, LogError> {
+        // Only a further call reads ahead, so a program that wants one record causes one read.
+        if let Some(position) = self.more_from.take() {
+            let link = Arc::clone(&self.link);
+            let read = async move { read_after(&link, position, MAX_READ_BYTES, Duration::ZERO).await };
+            self.ahead = Some(Ahead::start(&self.link, read));
+            yield_now().await;
+        }
         loop {
             if let Some(record) = self.fetched.pop_front() {
                 self.position = record.position_after();
                 return Ok(record);
             }
-            let fetched = read_after(&self.link, self.position, MAX_READ_BYTES, MAX_WAIT).await?;
+            let fetched = Box::pin(self.fetch()).await?;
+            self.more_from = fetched.more_from();
             self.fetched = fetched.records.into();
         }
+    }
+
+    /// Reads the records from `position` on. Cancel safe.
+    async fn fetch(&mut self) -> Result<Fetched, LogError> {
+        if let Some(ahead) = &mut self.ahead {
+            // An error from the time before this call may no longer hold.
+            let is_old = ahead.is_finished();
+            let read = ahead.await;
+            self.ahead = None;
+            if let Some(read) = read.filter(|read| read.is_ok() || !is_old) {
+                return read;
+            }
+        }
+        read_after(&self.link, self.position, MAX_READ_BYTES, MAX_WAIT).await
     }
 
     /// Offset of the record that [`Self::next`] returns.

@@ -15,6 +15,7 @@ mod metrics;
 mod mistakes;
 mod moves;
 mod nodes;
+mod reads;
 mod rounds;
 mod topics;
 mod truncations;
