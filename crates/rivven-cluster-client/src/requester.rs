@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use rivven_partition::TopicId;
 use rivven_raft_client::Consistency;
 use rivven_transport::{CallChain, CallCtx, CallError, Lifecycle, Method, TaskGroup, Transport};
-use rivven_types::{Explanation, NodeId, codes};
+use rivven_types::{Explanation, NodeId, codes, internal::Backoff};
 use tokio::time::{Instant, sleep};
 
 use self::lost_nodes::LostNodes;
@@ -31,8 +31,8 @@ pub use self::node::{NodeRequester, SharedValues, leader_in};
 /// may not have applied the topic's creation yet.
 const NEW_TOPIC_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Pause between two lookups of an unknown topic.
-const NEW_TOPIC_PAUSE: Duration = Duration::from_millis(250);
+/// Pauses between the lookups of an unknown topic. A healthy node lags by a few milliseconds at most.
+const NEW_TOPIC_PAUSES: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
 
 /// Handle for making calls to nodes, with the same API on a node and in a client. Create it with
 /// `Requester::from(&cluster)` or `Requester::from(&client)`. Cheap to clone.
@@ -245,6 +245,7 @@ impl Requester {
     /// The topic or the partition does not exist, or no node answered.
     pub async fn find_partition(&self, topic: &str, partition: u32) -> Result<TopicId, LeaderError> {
         let until = Instant::now() + NEW_TOPIC_TIMEOUT;
+        let mut pauses = NEW_TOPIC_PAUSES;
         loop {
             let found = self.known_partition(topic, partition).await;
             if !matches!(
@@ -260,7 +261,7 @@ impl Requester {
                     let _ = node.kv.get("rivven/topics/", Consistency::Linearizable).await;
                     return self.known_partition(topic, partition).await;
                 }
-                Side::Client(_) if Instant::now() < until => sleep(NEW_TOPIC_PAUSE).await,
+                Side::Client(_) if Instant::now() < until => sleep(pauses.advance()).await,
                 Side::Client(_) => return found,
             }
         }
