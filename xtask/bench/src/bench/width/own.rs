@@ -72,7 +72,7 @@ pub(super) async fn job(load: &Load, work: OwnWork, api: &Api) -> Result<Job> {
             let state = api.state::<Lengths>(STATE)?;
             Job::new(callers, move |_, _| {
                 let reply = state.query(if is_local { Local } else { Linearizable }, bytes);
-                async move { check(reply.await?.answer.len() as u64, bytes as u64) }
+                async move { check(reply.await?.len() as u64, bytes as u64) }
             })
         }
         OwnWork::ShardCall => Job::new(callers, move |_, number| {
