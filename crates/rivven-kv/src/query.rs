@@ -6,6 +6,7 @@ pub(super) mod page;
 pub(super) mod predecessor;
 pub(super) mod turn;
 
+use bytes::Bytes;
 use rivven_types::{codes, internal::encoding};
 use serde::{Deserialize, Serialize};
 
@@ -81,6 +82,41 @@ pub enum KvAnswer {
     },
     /// The requested revision is compacted or does not exist yet.
     NotAt(KvReadError),
+}
+
+impl KvAnswer {
+    /// Length from which a value keeps the memory of its message. A shorter one might keep much more than itself.
+    #[doc(hidden)]
+    pub const LONG_BYTES: usize = 32 << 10;
+
+    /// Decodes an answer. The long value of a key shares the memory of `encoded`.
+    ///
+    /// # Errors
+    /// The bytes do not begin with an answer.
+    #[doc(hidden)]
+    pub fn decode(encoded: &Bytes) -> Result<Self, encoding::Error> {
+        /// Start of [`KvAnswer::Value`], up to the first field of its entry.
+        #[derive(Deserialize)]
+        enum Start<'a> {
+            Value {
+                revision: u64,
+                #[serde(borrow)]
+                value: Option<&'a [u8]>,
+            },
+        }
+        if encoded.len() >= Self::LONG_BYTES
+            && let Ok((Start::Value { revision, value }, rest)) = encoding::take_from_bytes(encoded)
+            && let Some(value) = value
+        {
+            let without_value = [[0].as_slice(), rest].concat();
+            let entry = Some(KvEntry {
+                value: encoded.slice_ref(value),
+                ..encoding::from_bytes(&without_value)?
+            });
+            return Ok(Self::Value { revision, entry });
+        }
+        encoding::from_bytes(encoded)
+    }
 }
 
 impl KvStore {
@@ -228,6 +264,25 @@ mod tests {
     fn ask(store: &KvStore, query: &KvQuery) -> KvAnswer {
         let answer = store.answer(&postcard::to_vec(query).unwrap()).unwrap();
         postcard::from_bytes(&answer).unwrap()
+    }
+
+    #[test]
+    fn only_the_long_value_of_a_key_shares_the_memory_of_its_answer() {
+        for (bytes, is_shared) in [(100, false), (KvAnswer::LONG_BYTES, true)] {
+            let mut store = KvStore::new();
+            store.execute(KvCommand::put("k", "earlier"));
+            store.execute(KvCommand::put("k", vec![7; bytes]));
+            let key = "k".into();
+            let answer = store.evaluate(KvQuery::Get { key, revision: None });
+            let encoded = Bytes::from(encode(&answer).unwrap());
+            let decoded = KvAnswer::decode(&encoded).unwrap();
+            assert_eq!(decoded, answer);
+            let KvAnswer::Value { entry, .. } = decoded else {
+                panic!("no value");
+            };
+            let memory = encoded.as_ptr_range();
+            assert_eq!(memory.contains(&entry.unwrap().value.as_ptr()), is_shared);
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ pub mod decode;
 pub(crate) mod header;
 pub(crate) mod rejection;
 
+use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
 use self::declaration::Declaration;
@@ -110,6 +111,12 @@ pub trait Method: Send + Sync + 'static {
     /// further ones, the request returned here is sent, 32 of a method at a time. So pause after an early answer
     /// without news.
     fn without_wait(_request: &Self::Request) -> Option<Self::Request> {
+        None
+    }
+
+    /// Decodes a response whose long field shares the memory of `encoded`. With `None` it is decoded as any other.
+    #[doc(hidden)]
+    fn response_in_place(_encoded: &Bytes) -> Option<Self::Response> {
         None
     }
 }

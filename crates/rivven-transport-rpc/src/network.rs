@@ -381,7 +381,11 @@ impl Transport {
             true => {
                 decode::answer(&response.map_err(failures::for_program)?).map_err(|error| error.to_string())
             }
-            false => encoding::from_bytes(&response?).map_err(|error| error.to_string()),
+            false => {
+                let response = response?;
+                let in_place = M::response_in_place(&response).map(Ok);
+                in_place.unwrap_or_else(|| encoding::from_bytes(&response).map_err(|error| error.to_string()))
+            }
         };
         // The handler has run; only its response cannot be decoded.
         response.map_err(|error| CallError::MaybeExecuted {

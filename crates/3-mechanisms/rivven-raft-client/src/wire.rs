@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rivven_kv::Refusal;
+use rivven_kv::{KvAnswer, Refusal};
 use rivven_transport_rpc::{
     admission::{Cost, Declaration},
     identity::{Role, Roles},
     methods,
 };
-use rivven_types::{NodeId, PeerAddr};
+use rivven_types::{NodeId, PeerAddr, internal::encoding};
 use serde::{Deserialize, Serialize};
 
 use crate::{Consistency, MAX_COMMAND_BYTES, error::Down};
@@ -45,6 +45,9 @@ methods! {
         fn without_wait(query: &WireQuery) -> Option<WireQuery> {
             let wait = Some(WireWait { at_most_ms: 0, ..query.wait? });
             Some(WireQuery { wait, ..query.clone() })
+        }
+        fn response_in_place(encoded: &Bytes) -> Option<WireQueryResponse> {
+            WireQueryResponse::long_answer(encoded)
         }
     };
     /// Several queries of one consistency that do not wait. Returns the responses to the first ones, which may be none.
@@ -154,6 +157,25 @@ pub enum WireQueryResponse {
     },
 }
 
+impl WireQueryResponse {
+    /// Decodes a long answer without a copy of its body. `None` for any other response.
+    fn long_answer(encoded: &Bytes) -> Option<Self> {
+        #[derive(Deserialize)]
+        enum Borrowed<'a> {
+            Answer {
+                applied_index: Option<u64>,
+                body: &'a [u8],
+            },
+        }
+        if encoded.len() < KvAnswer::LONG_BYTES {
+            return None;
+        }
+        let Borrowed::Answer { applied_index, body } = encoding::from_bytes(encoded).ok()?;
+        let body = encoded.slice_ref(body);
+        Some(Self::Answer { applied_index, body })
+    }
+}
+
 /// Members of the group, as the asked node knows them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct WireMembers {
@@ -248,7 +270,28 @@ impl From<Down> for ProposeResponse {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
+    use rivven_transport_rpc::Method as _;
+
     use super::*;
+
+    #[test]
+    fn a_long_answer_is_not_copied() {
+        let long = "x".repeat(KvAnswer::LONG_BYTES);
+        let encode = |response| Bytes::from(postcard::to_vec(&response).unwrap());
+        let encoded = encode(WireQueryResponse::Answer {
+            applied_index: Some(300),
+            body: long.clone().into(),
+        });
+        assert_matches!(
+            Query::response_in_place(&encoded),
+            Some(WireQueryResponse::Answer { applied_index: Some(300), body })
+                if body == long && encoded.as_ptr_range().contains(&body.as_ptr())
+        );
+        let failed = encode(WireQueryResponse::Failed { cause: long });
+        assert!(Query::response_in_place(&failed).is_none());
+    }
 
     /// The bytes are part of the wire format, see `docs/formats/raft.md`.
     #[test]

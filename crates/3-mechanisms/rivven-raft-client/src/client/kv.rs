@@ -41,7 +41,7 @@ impl<S: StateMachine + AsRef<KvStore>> Client<S> {
                 self.inner.query(query, Sharing::Shared, self.timeout).await?
             }
         };
-        match decode(&read.value)? {
+        match KvAnswer::decode(&read.value).map_err(|error| not_understood(&error))? {
             KvAnswer::Value { entry, .. } => Ok(Read::new(entry, read.applied_index)),
             other => Err(unexpected(&other)),
         }
