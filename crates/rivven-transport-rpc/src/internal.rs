@@ -14,6 +14,7 @@ pub use crate::{
     },
     metrics::{CallMetrics, CallSide, MAX_LABELLED_PEERS, OpenMetrics, SealMetrics, events::Dialler},
     network::tls::AcceptTls,
+    router::dispatch::Handling,
     stream::{
         frame::Frame,
         pipe::{ChunkWriter, transfer_pipe},
@@ -23,5 +24,6 @@ pub use crate::{
         clock::{now_s, simulate as simulate_clock, unix_ms},
         logger::forward_to_program,
         ticks::Ticks,
+        when_woken::when_woken,
     },
 };

@@ -2,7 +2,7 @@
 
 pub mod admission;
 pub(crate) mod claim;
-mod dispatch;
+pub(crate) mod dispatch;
 pub(crate) mod program_calls;
 pub(crate) mod refused;
 

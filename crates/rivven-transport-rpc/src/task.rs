@@ -6,6 +6,7 @@ pub(crate) mod logger;
 mod process;
 pub(crate) mod supervisor;
 pub(crate) mod ticks;
+pub(crate) mod when_woken;
 
 use std::{panic::resume_unwind, time::Duration};
 
@@ -16,7 +17,7 @@ use tokio_util::{
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
-use self::{lifecycle::Lifecycle, process::Process, supervisor::Supervisor};
+use self::{lifecycle::Lifecycle, process::Process, supervisor::Supervisor, when_woken::when_woken};
 
 /// Set of tasks with one owner, ended together.
 ///
@@ -169,7 +170,16 @@ impl TaskGroup {
         let counted = self.counted();
         let task = async move {
             let _counted = counted;
-            ended.run_until_cancelled(task).await
+            // Declared later, so that the task is dropped before `join` can return.
+            let mut task = task;
+            if ended.is_cancelled() {
+                return None;
+            }
+            tokio::select! {
+                biased;
+                output = &mut task => Some(output),
+                () = when_woken(ended.cancelled()) => None,
+            }
         };
         self.tracker.spawn_on(task, &self.handle)
     }

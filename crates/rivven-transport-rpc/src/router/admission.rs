@@ -311,7 +311,7 @@ impl Admission {
             return Err(Rejection::new(codes::REQUEST_QUOTA, cause).with_remedy(remedy));
         };
         if !wait.is_zero() {
-            sleep(wait).await;
+            Box::pin(sleep(wait)).await;
         }
         Ok(())
     }
@@ -325,7 +325,12 @@ impl Admission {
     }
 
     async fn take(&self, holder: Holder, bytes: usize, deadline: Instant) -> Result<MemoryPermit, Rejection> {
-        let taken = timeout_at(before(deadline), self.0.budget.take(holder.clone(), bytes)).await;
+        // Boxed, so that the future of every call stays small.
+        let taken = Box::pin(timeout_at(
+            before(deadline),
+            self.0.budget.take(holder.clone(), bytes),
+        ))
+        .await;
         taken.map_err(|_| self.overloaded(&holder))
     }
 
