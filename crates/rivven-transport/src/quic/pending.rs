@@ -29,6 +29,8 @@ pub(super) struct Pending {
     slots: Vec<Slot>,
     free: Vec<usize>,
     waiting: usize,
+    /// Number of the call that was added last.
+    latest: u64,
     /// Time of the next call of [`Self::expire`]. No deadline in the table is earlier.
     next_expiry: Option<Instant>,
     closed: Option<String>,
@@ -57,7 +59,10 @@ enum State {
 pub(super) struct Entered {
     /// Call number.
     pub(super) call: u64,
-    /// True if no other call waits.
+    /// True if no further call is likely to follow at once, so that the request should not wait for a batch.
+    ///
+    /// Further calls are likely while the previous call waits, and while other callers have yet to take their answers.
+    /// Older calls that still wait, such as long polls, do not count.
     pub(super) alone: bool,
     /// True if the deadline is the earliest one, so that [`Pending::expire`] must be called by then.
     pub(super) alarm: bool,
@@ -69,6 +74,8 @@ impl Pending {
         if self.closed.is_some() {
             return None;
         }
+        let has_untaken_answers = self.slots.len() > self.free.len() + self.waiting;
+        let alone = !has_untaken_answers && self.max_response(self.latest).is_none();
         let at = self.free.pop().unwrap_or(self.slots.len());
         if at == self.slots.len() {
             let state = State::Free;
@@ -82,13 +89,13 @@ impl Pending {
             waker: None,
             parts: None,
         };
-        let alone = self.waiting == 0;
         self.waiting += 1;
         let alarm = self.next_expiry.is_none_or(|next| deadline < next);
         if alarm {
             self.next_expiry = Some(deadline);
         }
         let call = (slot.uses << SLOT_BITS) | at as u64;
+        self.latest = call;
         Some(Entered { call, alone, alarm })
     }
 
@@ -272,6 +279,26 @@ mod tests {
         assert_eq!((pending.waiting(), pending.free.len()), (0, 2));
         let entered = pending.enter(1, Instant::now()).unwrap();
         assert!(entered.alone);
+    }
+
+    #[test]
+    fn a_long_poll_delays_no_request_and_callers_that_were_answered_together_share_a_write() {
+        let mut pending = Pending::default();
+        let now = Instant::now();
+        let [long_poll, one, two] = [(); 3].map(|()| pending.enter(1, now).unwrap());
+        assert_eq!([long_poll.alone, one.alone, two.alone], [true, false, false]);
+        pending.end(one.call, Answer::Lost);
+        pending.end(two.call, Answer::Lost);
+        let mut call_again = |before: Entered| {
+            assert!(pending.poll(before.call, &waker()).is_ready());
+            pending.enter(1, now).unwrap()
+        };
+        let again = [one, two].map(&mut call_again);
+        assert_eq!(again.map(|entered| entered.alone), [false, false]);
+        for entered in again {
+            pending.remove(entered.call);
+        }
+        assert!(pending.enter(1, now).unwrap().alone);
     }
 
     #[test]
