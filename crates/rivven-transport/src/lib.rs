@@ -3,6 +3,7 @@
 #![doc = include_str!("../README.md")]
 
 mod close;
+mod driver;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;

@@ -29,7 +29,10 @@ use super::{
     read::StreamError,
     write::{Outbox, Outgoing},
 };
-use crate::limits::{MAX_QUEUED, MAX_REJECTION, Pace, READ_CHUNKS};
+use crate::{
+    driver::Driver,
+    limits::{MAX_QUEUED, MAX_REJECTION, Pace, READ_CHUNKS},
+};
 
 /// Call streams of a connection, one per class.
 pub(super) type CallStreams = Vec<(Class, Arc<CallStream>)>;
@@ -66,7 +69,7 @@ impl CallStream {
     /// Starts the tasks of a new stream.
     ///
     /// Frames are written and read on the callers' runtime, so that a batch of calls or answers changes threads
-    /// only once. Deadlines are monitored on the transport's own thread, so they also apply while the callers'
+    /// only once. The task that reads the socket polls the reader in place. Deadlines are monitored on the transport's own thread, so they also apply while the callers'
     /// runtime is blocked.
     pub(super) fn start(
         (tasks, own_tasks): (&TaskGroup, &TaskGroup),
@@ -89,13 +92,13 @@ impl CallStream {
         });
         let reader = Arc::clone(&stream);
         let reading = connection.clone();
-        tasks.spawn(async move {
+        tasks.spawn(Driver::run(Box::pin(async move {
             let ended = reader.read_loop(recv).await;
             if reading.close_reason().is_none() {
                 warn!(peer = node, ?ended, "closing connection: its call stream ended");
                 reading.close(VarInt::from_u32(crate::close::PROTOCOL), b"a call stream ended");
             }
-        });
+        })));
         let monitored = Arc::clone(&stream);
         own_tasks.spawn(async move { monitored.monitor_deadlines(ticks, pace).await });
         stream

@@ -17,10 +17,8 @@ use quinn::{AsyncTimer, AsyncUdpSocket, TokioRuntime};
 use rivven_types::internal::lock;
 use tokio::{runtime::Handle, task::coop::unconstrained};
 
-use super::{
-    driver::{Driver, Task},
-    standby::Standby,
-};
+use super::standby::Standby;
+use crate::driver::{Driver, Task};
 
 /// Runs quinn's tasks, timers and socket on the callers' runtime, whichever thread creates them.
 #[derive(Debug)]
@@ -179,10 +177,8 @@ mod tests {
     use rivven_transport_rpc::internal::Ticks;
     use tokio::runtime::{Builder, Runtime};
 
-    use super::{
-        super::{driver::send_now, standby::watch},
-        *,
-    };
+    use super::{super::standby::watch, *};
+    use crate::driver::send_now;
 
     /// Starts a runtime and a driver on it. The driver reports the thread and waker of each poll.
     fn driver() -> (Runtime, Receiver<(ThreadId, Waker)>) {

@@ -18,8 +18,10 @@ use quinn::{ConnectionError, ReadError, VarInt, WriteError};
 use rustls_pki_types::CertificateDer;
 use tokio::io::{AsyncRead, ReadBuf};
 
-use super::driver::woken_after_poll;
-use crate::tcp::connection::{TcpConnection, TcpRecv, TcpSend};
+use crate::{
+    driver::woken_after_poll,
+    tcp::connection::{TcpConnection, TcpRecv, TcpSend},
+};
 
 /// Protocol that carries the calls of a client: QUIC or TCP. Both protocols use mutual TLS 1.3. Members always use
 /// QUIC.

@@ -15,12 +15,15 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{FutureExt as _, future::BoxFuture};
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, Either},
+};
 use quinn::{VarInt, WriteError};
 use rivven_transport_rpc::{
     Caller, Class, MAX_CALL_TIME, Method as _, PeerIdentity, Rejection, TaskGroup, TraceContext,
     admission::MemoryPermit,
-    internal::{CallHeader, failures, max_frame, runs_program, with_part_sender},
+    internal::{CallHeader, Handling, failures, max_frame, runs_program, with_part_sender},
 };
 use rivven_types::codes;
 use tokio::time::Instant;
@@ -31,7 +34,6 @@ use self::parts::PartFrames;
 use super::{
     carrier::{Connection, RecvStream, SendStream},
     class::priority,
-    driver::send_now,
     frame::{Decoder, FrameError, Head, Kind, Part},
     handlers::{Ended, Handlers},
     read::StreamError,
@@ -40,6 +42,7 @@ use super::{
     write::{Outbox, Outgoing},
 };
 use crate::{
+    driver::send_now,
     identity::{CertificateRecord, Rights, Role},
     issuer::Renew,
     limits::READ_CHUNKS,
@@ -79,7 +82,7 @@ struct Call {
 
 type Answer = Result<Bytes, Rejection>;
 
-type Handler = BoxFuture<'static, Answer>;
+type Handler = Either<Handling, BoxFuture<'static, Answer>>;
 
 /// Reason why a stream is served no further, other than the end of its connection.
 enum Broken {
@@ -297,17 +300,19 @@ impl ServedStream {
             deadline,
             trace,
         };
-        let mut handler = self.shared.router.begin(caller, head.call_header(), body).boxed();
-        if self.shared.router.may_compute(head.method) {
-            handler = on_own_task(handler, self.tasks.clone()).boxed();
+        let handling = self.shared.router.begin(caller, head.call_header(), body);
+        let handler = if self.shared.router.may_compute(head.method) {
+            Either::Right(on_own_task(handling, self.tasks.clone()).boxed())
         } else if head.takes_parts() {
             let sender = PartFrames {
                 request: head,
                 outbox: Arc::clone(&calls.outbox),
                 unsent_bytes: Arc::clone(&calls.unsent_part_bytes),
             };
-            handler = with_part_sender(Arc::new(sender), handler).boxed();
-        }
+            Either::Right(with_part_sender(Arc::new(sender), handling).boxed())
+        } else {
+            Either::Left(handling)
+        };
         if let Some(ended) = calls.handlers.start(head.call, deadline, handler, call) {
             calls.queue(frame_of(ended));
         }
@@ -318,7 +323,7 @@ impl ServedStream {
 /// Polls the handler of a program once, and moves it to a task if it has to wait.
 ///
 /// Such a handler may compute for long. It must then not hold up the other calls of its stream, and should use all cores.
-async fn on_own_task(mut handler: Handler, tasks: TaskGroup) -> Answer {
+async fn on_own_task(mut handler: Handling, tasks: TaskGroup) -> Answer {
     // The task polls the handler again, which then registers the waker of that task.
     if let Some(answer) = (&mut handler).now_or_never() {
         return answer;

@@ -26,10 +26,8 @@ use tokio::{
 };
 use tracing::debug;
 
-use super::{
-    driver::{Driver, StandbySignal},
-    socket::Socket,
-};
+use super::socket::Socket;
+use crate::driver::{Driver, StandbySignal};
 
 /// Interval of the checks while there are many packets, or some wait.
 const BUSY_INTERVAL: Duration = Duration::from_millis(10);

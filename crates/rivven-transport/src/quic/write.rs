@@ -17,11 +17,13 @@ use rivven_types::internal::lock;
 
 use super::{
     carrier::SendStream,
-    driver::send_now,
     frame::{Head, Kind, MAX_HEAD},
     served_limits::ServedPermit,
 };
-use crate::limits::{COPY_BELOW, MAX_BATCH, MAX_BATCH_BYTES};
+use crate::{
+    driver::send_now,
+    limits::{COPY_BELOW, MAX_BATCH, MAX_BATCH_BYTES},
+};
 
 /// Frame to be written.
 #[derive(Debug)]

@@ -5,11 +5,11 @@
 //! first.
 
 use std::{
+    cell::Cell,
     collections::BTreeMap,
     fmt,
     future::poll_fn,
     io::{self, BufRead as _, IoSlice, Write},
-    mem::MaybeUninit,
     net::SocketAddr,
     pin::Pin,
     sync::{Arc, Mutex, Weak},
@@ -20,7 +20,7 @@ use std::{
 use bytes::Bytes;
 use quinn::{ConnectionClose, ConnectionError, ReadError, Side, TransportErrorCode, WriteError};
 use quinn_proto::TransportError;
-use rivven_transport_rpc::{TaskGroup, plain_addr};
+use rivven_transport_rpc::{TaskGroup, internal::when_woken, plain_addr};
 use rivven_types::internal::lock;
 use rustls::AlertDescription;
 use rustls_pki_types::CertificateDer;
@@ -37,12 +37,17 @@ use tokio_util::sync::CancellationToken;
 use super::{frame::Kind, mux::Mux};
 use crate::{
     close::{DONE, PROTOCOL},
+    driver::pass_on,
     limits::CLIENT_PACE,
 };
 
-/// Size of the buffer for one read from the socket. The buffer is on the stack, so an idle connection holds no read
-/// buffer.
+/// Size of the buffer for one read from the socket.
 const READ_BYTES: usize = 64 << 10;
+
+thread_local! {
+    /// Buffer for reads, so that an idle connection holds none. On the stack, every poll would touch each of its pages.
+    static READ_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// Time for which the socket is still read after the connection was closed. If unread bytes remained, the operating
 /// system would reset the connection, and the peer might miss the reason for the close.
@@ -277,7 +282,8 @@ impl Inner {
         let woken = std::mem::take(&mut state.mux.woken);
         let is_closed = state.mux.closed.is_some();
         drop(state);
-        woken.into_iter().chain(driver).for_each(Waker::wake);
+        woken.wake();
+        driver.into_iter().for_each(Waker::wake);
         if is_closed {
             self.closed.cancel();
         }
@@ -397,8 +403,8 @@ impl Driver {
         let error = tokio::select! {
             biased;
             ended = self.read(socket) => connection_error(&ended.err().unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into())),
-            () = self.silence() => ConnectionError::TimedOut,
-            () = lingered => return,
+            () = when_woken(self.silence()) => ConnectionError::TimedOut,
+            () = when_woken(lingered) => return,
         };
         self.inner.with(|state| state.mux.fail(error));
     }
@@ -414,23 +420,31 @@ impl Driver {
         })?;
         poll_fn(|cx| {
             self.inner.with(|state| state.flush_with(cx));
-            self.poll_read(cx, &mut input)
+            let mut space = READ_BUFFER.take();
+            space.resize(READ_BYTES, 0);
+            let polled = self.poll_read(cx, &mut input, &mut ReadBuf::new(&mut space));
+            READ_BUFFER.set(space);
+            polled
         })
         .await
     }
 
-    fn poll_read(&self, cx: &mut Context<'_>, input: &mut OwnedReadHalf) -> Poll<io::Result<()>> {
-        let mut space = [MaybeUninit::uninit(); READ_BYTES];
-        let mut buffer = ReadBuf::uninit(&mut space);
+    fn poll_read(
+        &self,
+        cx: &mut Context<'_>,
+        input: &mut OwnedReadHalf,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         loop {
-            ready!(Pin::new(&mut *input).poll_read(cx, &mut buffer))?;
+            ready!(Pin::new(&mut *input).poll_read(cx, buffer))?;
             if buffer.filled().is_empty() {
                 return Poll::Ready(Ok(()));
             }
-            self.inner.with(|state| {
+            let receive = |state: &mut State| {
                 state.reads += 1;
                 state.receive(buffer.filled())
-            })?;
+            };
+            pass_on(|| self.inner.with(receive))?;
             if buffer.remaining() == 0 {
                 // Yield after a full buffer, so that a peer that sends without a pause cannot starve other tasks.
                 cx.waker().wake_by_ref();

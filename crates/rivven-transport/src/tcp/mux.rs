@@ -28,9 +28,16 @@ const SMALL_WRITE: usize = 64;
 /// that require a reply, and reads nothing.
 const MAX_BACKLOG: usize = 4 * MAX_UNSENT;
 
-/// Threshold for returning flow-control credit: once this many bytes of a stream have been read, a `Credit` frame is
-/// sent to the peer. On a slow link, these frames are also the only sign to the peer that this side is alive.
+/// Once this many bytes of a stream have been read, the next write to that stream carries a `Credit` frame.
 const CREDIT_STEP: u32 = 32 << 10;
+
+/// A `Credit` frame of its own costs both sides a system call. So it is sent only for this many bytes, or after
+/// `CREDIT_SILENCE`.
+const MAX_OWED_CREDIT: u32 = STREAM_WINDOW / 8;
+
+/// Time without a write after which `CREDIT_STEP` bytes get a frame of their own. On a slow link, these frames are the
+/// only sign to the peer that this side is alive.
+const CREDIT_SILENCE: Duration = Duration::from_millis(100);
 
 const MAX_REASON: u32 = 1_024;
 
@@ -56,10 +63,37 @@ pub(super) struct Mux {
     /// Bytes for the peer. The driver removes them, and then calls [`Self::handle_sent`].
     pub(super) unsent: Vec<u8>,
     /// Tasks that the driver has to wake.
-    pub(super) woken: Vec<Waker>,
+    pub(super) woken: Woken,
+    /// Whether a write has had to wait since `unsent` was last emptied.
+    is_backlogged: bool,
+    received_at: Instant,
+    /// Time of the last write to a stream, or of the last credit.
+    sent_at: Instant,
     pub(super) closed: Option<ConnectionError>,
     round_trip: Option<Duration>,
     probe: Probe,
+}
+
+/// Tasks to wake. There is mostly one, which needs no allocation.
+#[derive(Default)]
+pub(super) struct Woken {
+    first: Option<Waker>,
+    others: Vec<Waker>,
+}
+
+impl Woken {
+    pub(super) fn wake(self) {
+        self.first.into_iter().chain(self.others).for_each(Waker::wake);
+    }
+
+    fn extend(&mut self, wakers: impl IntoIterator<Item = Waker>) {
+        for waker in wakers {
+            match self.first {
+                None => self.first = Some(waker),
+                Some(_) => self.others.push(waker),
+            }
+        }
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -114,7 +148,13 @@ impl Mux {
             partial: Vec::new(),
             arriving: None,
             unsent: Vec::new(),
-            woken: Vec::new(),
+            woken: Woken {
+                first: None,
+                others: Vec::new(),
+            },
+            is_backlogged: false,
+            received_at: now,
+            sent_at: now,
             closed: None,
             round_trip: None,
             probe: Probe::Due(now),
@@ -123,6 +163,7 @@ impl Mux {
 
     /// Processes the next bytes received from the peer. The bytes need not end at a frame boundary.
     pub(super) fn handle_received(&mut self, now: Instant, mut bytes: &[u8]) -> Result<(), Violation> {
+        self.received_at = now;
         while !bytes.is_empty() && self.closed.is_none() {
             let missing = self
                 .arriving
@@ -148,6 +189,9 @@ impl Mux {
     /// Wakes the tasks that wait to write to a stream, if their stream has flow-control credit. Call this after
     /// removing bytes from [`Self::unsent`], which frees room in the send buffer.
     pub(super) fn handle_sent(&mut self) {
+        if !std::mem::take(&mut self.is_backlogged) {
+            return;
+        }
         let with_credit = self
             .streams
             .values_mut()
@@ -203,8 +247,10 @@ impl Mux {
             false => std::mem::take(&mut stream.received),
         };
         stream.consumed += narrow(bytes.len());
-        if stream.consumed >= CREDIT_STEP {
+        let is_silent = self.received_at >= self.sent_at + CREDIT_SILENCE;
+        if stream.consumed >= if is_silent { CREDIT_STEP } else { MAX_OWED_CREDIT } {
             let credit = std::mem::take(&mut stream.consumed);
+            self.sent_at = self.sent_at.max(self.received_at);
             self.send(Kind::Credit, id, credit);
         }
         Poll::Ready(Ok(Some(bytes.freeze())))
@@ -237,10 +283,16 @@ impl Mux {
         let mut len = offered.min(credit).min(limit.saturating_sub(self.unsent.len()));
         if len == 0 && offered > 0 {
             stream.writer = Some(waker.clone());
+            self.is_backlogged = true;
             return Poll::Pending;
         }
         stream.in_flight += narrow(len);
-        self.unsent.reserve(2 * HEAD_LEN + len);
+        let owed = (stream.consumed >= CREDIT_STEP).then(|| std::mem::take(&mut stream.consumed));
+        self.sent_at = now;
+        self.unsent.reserve(3 * HEAD_LEN + len);
+        if let Some(owed) = owed {
+            self.send(Kind::Credit, id, owed);
+        }
         if self.side == Side::Client && matches!(self.probe, Probe::Due(due) if due <= now) {
             self.probe = Probe::Sent(now);
             self.send(Kind::Probe, 0, 0);
@@ -417,8 +469,12 @@ impl Mux {
         } else if let Some(stream) = self
             .streams
             .get_mut(&head.stream)
-            .filter(|stream| stream.incoming == Incoming::Open)
+            .filter(|stream| stream.incoming == Incoming::Open && !part.is_empty())
         {
+            // Room for the rest of the frame too, so that the buffer need not grow for each TLS record.
+            stream
+                .received
+                .reserve(part.len() + MAX_UNSENT.min(head.value as usize));
             stream.received.extend_from_slice(part);
             self.woken.extend(stream.reader.take());
         }

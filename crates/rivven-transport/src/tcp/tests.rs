@@ -1,6 +1,9 @@
 //! The multiplexer without sockets.
 
-use std::task::{Poll, Waker};
+use std::{
+    task::{Poll, Waker},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*};
@@ -78,6 +81,34 @@ fn an_unread_stream_takes_one_window_and_holds_up_no_other() {
     assert_eq!(read(&mut node, 0).len(), sent);
     deliver(&mut node, &mut client, usize::MAX);
     assert_eq!(write(&mut client, 0, b"more"), 4);
+}
+
+#[test]
+fn credit_travels_with_the_answer_unless_the_link_is_slow() {
+    const PIECE: u32 = 40 << 10;
+    let began = Instant::now();
+    let [mut client, mut node] = [Side::Client, Side::Server].map(|side| Mux::new(side, began));
+    client.open().unwrap();
+    // Returns the frames with which the node reacts to a piece that arrives at this time.
+    let mut arrive = |node: &mut Mux, ms| {
+        write(&mut client, 0, &vec![7; PIECE as usize]);
+        let now = began + Duration::from_millis(ms);
+        node.handle_received(now, &std::mem::take(&mut client.unsent))
+            .unwrap();
+        node.unsent.clear();
+        assert_eq!(read(node, 0).len(), PIECE as usize);
+        std::mem::take(&mut node.unsent)
+    };
+    assert!(arrive(&mut node, 1).is_empty());
+    assert_eq!(arrive(&mut node, 200), frame(Kind::Credit, 0, 2 * PIECE));
+    assert!(arrive(&mut node, 201).is_empty());
+    write(&mut node, 0, b"!");
+    let expected = [
+        frame(Kind::Credit, 0, PIECE),
+        frame(Kind::Data, 0, 1),
+        b"!".to_vec(),
+    ];
+    assert_eq!(node.unsent, expected.concat());
 }
 
 #[test]
