@@ -47,8 +47,8 @@ enum Bench {
     Plan(bench::CommonArgs),
     /// The assignor of groups, and the time until a worker's partitions have moved.
     Group(bench::CommonArgs),
-    /// Typed calls, entities and typed keys, against the calls and keys that they are built on.
-    Programs(bench::programs::Args),
+    /// Memory of idle entities, against plain keys.
+    Entities(bench::entities::Args),
     /// Cost of members, clients, watches, leases and partitions on rivven-node processes, against etcd.
     Scale(Box<bench::ScaleArgs>),
     /// The ledger of rivven-state, against our puts, hiqlite and a plain copy.
@@ -70,7 +70,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
         Command::Bench(Bench::Ring(args)) => bench::ring(root, &args),
         Command::Bench(Bench::Plan(args)) => bench::plan(root, &args),
         Command::Bench(Bench::Group(args)) => bench::group(root, &args),
-        Command::Bench(Bench::Programs(args)) => bench::programs(root, &args),
+        Command::Bench(Bench::Entities(args)) => bench::entities(root, &args),
         Command::Bench(Bench::Scale(args)) => bench::scale(root, &args),
         Command::Bench(Bench::State(args)) => bench::state(root, &args),
         Command::Bench(Bench::Store(args)) => bench::store(root, &args),
@@ -80,9 +80,6 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
         Command::BenchLogNode(args) => bench::log_node(&args),
         Command::Run(args) if bench::width::node::is_this_process() => {
             bench::width::node::main(&args).map(|()| true)
-        }
-        Command::Run(args) if bench::programs::node::is_this_process() => {
-            bench::programs::node::main(&args).map(|()| true)
         }
         Command::Run(args) => cluster_test::embedding_node::main(&args).map(|()| true),
     }

@@ -4,6 +4,7 @@ mod accounts;
 pub(crate) mod backup;
 mod burst;
 mod cost;
+pub(crate) mod entities;
 mod group;
 mod load;
 mod log;
@@ -12,7 +13,6 @@ mod peer;
 mod peers;
 mod plan;
 mod process;
-pub(crate) mod programs;
 mod raft;
 mod report;
 mod ring;
@@ -72,10 +72,10 @@ pub(crate) fn group(root: &Path, args: &CommonArgs) -> Result<bool> {
     optimized(root, || runtime::with_one_worker()?.block_on(group::main(args)))
 }
 
-/// Runs `cargo xtask bench programs`.
-pub(crate) fn programs(root: &Path, args: &programs::Args) -> Result<bool> {
+/// Runs `cargo xtask bench entities`.
+pub(crate) fn entities(root: &Path, args: &entities::Args) -> Result<bool> {
     optimized(root, || {
-        runtime::with_one_worker()?.block_on(programs::main(args))
+        runtime::with_one_worker()?.block_on(entities::main(args))
     })
 }
 
@@ -109,7 +109,7 @@ pub(crate) fn log(root: &Path, args: &LogArgs) -> Result<bool> {
     optimized(root, || log::main(root, args))
 }
 
-/// Runs `cargo xtask bench backup`. It only starts other programs, so it needs no optimised build of this one.
+/// Runs `cargo xtask bench backup`. It only starts other entities, so it needs no optimised build of this one.
 pub(crate) fn backup(root: &Path, args: &backup::Args) -> Result<bool> {
     runtime::with_one_worker()?
         .block_on(backup::main(root, args))

@@ -286,7 +286,7 @@ const BENCHMARKS: &[Row] = &[
     ("bench-ring", "ring"),
     ("bench-plan", "plan"),
     ("bench-group", "group"),
-    ("bench-programs", "programs"),
+    ("bench-entities", "entities"),
     ("bench-store", "store"),
     ("bench-log", "log"),
     ("bench-backup", "backup"),

@@ -19,7 +19,7 @@ use tokio::sync::OnceCell;
 use super::system::{Feed, Request, Seen, Session};
 
 /// Time to live of leases, which outlasts their use.
-pub(super) const LEASE_TTL: Duration = Duration::from_secs(60);
+pub(super) const LEASE_TTL: Duration = Duration::from_hours(1);
 
 /// Where the requests come from.
 pub(super) enum Origin {

@@ -15,6 +15,7 @@ mod parts;
 mod peers;
 mod rig;
 mod row;
+pub(super) mod services;
 mod shared;
 mod sizes;
 mod system;

@@ -1,7 +1,10 @@
 //! Embedding node of the benchmark. It has all services, and runs the loads of the column "embedded" on request.
+//!
+//! It starts through the lower layers, because `rivven_node::main` would add the whole command line to the optimised build.
 
 use std::{
     collections::BTreeMap,
+    future::pending,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -9,12 +12,12 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use futures_util::FutureExt as _;
-use rivven_admin::MetricsRecorder;
+use rivven_admin::{HealthService, MetricsRecorder};
 use rivven_cluster::{Cluster, ClusterConfig, identity::Roles, transport::methods};
 use rivven_log::{Log, LogOptions, SegmentStore};
 use rivven_state::WithStates as _;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Mutex;
+use tokio::{net::TcpListener, sync::Mutex};
 use xtask_scenarios::cluster_test::embedding_node::{self, NodeArgs};
 
 use super::{
@@ -22,13 +25,13 @@ use super::{
     job::Job,
     load::{Load, Work},
     own::{self, Lengths},
+    services,
     shared::{self, Sessions},
     system::Session,
 };
-use crate::bench::programs;
 
 /// File name that makes this program such a node. The harness passes fixed arguments.
-pub(super) const PROGRAM: &str = "width-node";
+pub(crate) const PROGRAM: &str = "width-node";
 
 methods! {
     /// Answers with the result of a turn, with 0 for other orders, or with the cause of a failure.
@@ -73,11 +76,13 @@ pub(super) async fn job(load: Load, apis: Vec<Api>) -> Result<Job> {
 }
 
 async fn start(config: ClusterConfig, dir: &Path) -> Result<Cluster> {
-    let health = config.admin.health_address;
+    let health = TcpListener::bind(config.admin.health_address).await?;
     let log = Log::open(SegmentStore::open(dir.join("records"))?, LogOptions::default())?;
     let builder = Cluster::builder(config).data_plane(log);
     let cluster = Box::pin(builder.state(own::STATE, Lengths::default()).start()).await?;
+    cluster.return_memory(rivven_node::cli::trim_allocator);
     rivven_group::serve(&cluster)?;
+    services::serve(&cluster)?;
     let host = Arc::new(Host {
         cluster: cluster.clone(),
         jobs: Mutex::default(),
@@ -85,7 +90,9 @@ async fn start(config: ClusterConfig, dir: &Path) -> Result<Cluster> {
     cluster.router().serve(Obey, &host, |host: Arc<Host>, order| {
         async move { Ok(host.obey(order).await.map_err(|error| format!("{error:#}"))) }.boxed()
     });
-    programs::node::serve(&cluster, health).await?;
+    cluster
+        .tasks()
+        .spawn(HealthService::new(cluster.clone()).serve(health, pending()));
     Ok(cluster)
 }
 

@@ -15,9 +15,9 @@ use super::{
     api::Api,
     job::{Job, for_each, time_until},
     load::{Keys, Load, OwnWork},
+    services::{Add, Counter, Echo, Item, Order, Ping, PlainOrder, SET},
     sizes::Values,
 };
-use crate::bench::programs::node::{Add, Counter, Echo, Item, Order, Ping, PlainOrder, SET};
 
 /// Name of the state [`Lengths`].
 pub(super) const STATE: &str = "lengths";

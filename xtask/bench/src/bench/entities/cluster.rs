@@ -8,22 +8,21 @@ use rivven_admin::internal::{ConfigureBody, Json, ops};
 use rivven_cluster::Client;
 use rivven_node::harness::{Harness, HarnessOptions};
 
-use super::node::PROGRAM;
-use crate::bench::own_nodes;
+use crate::bench::{own_nodes, width::node::PROGRAM};
 
-pub(super) const NODES: u64 = 3;
+const NODES: u64 = 3;
 
-/// Time limit of a start, and of a request that only prepares or checks a row.
+/// Time limit of a start, and of a request that fills a cluster.
 pub(super) const LIMIT: Duration = Duration::from_secs(60);
 
-/// Quotas of a client, whose defaults would limit the rows of calls and of memory.
+/// Quotas of a client, whose defaults would limit the number of entities.
 const QUOTAS: [(&str, u64); 3] = [
     ("client-requests-per-second", 10_000_000),
     ("client-keys", 10_000_000),
     ("client-bytes", 4 << 30),
 ];
 
-/// Number of requests in flight while a row is prepared or checked.
+/// Number of requests in flight while a cluster is filled.
 const BULK_IN_FLIGHT: usize = 256;
 
 /// Time in which the shards spread over nodes that are ready.

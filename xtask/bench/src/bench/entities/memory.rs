@@ -1,4 +1,4 @@
-//! Row about the memory of entities that nobody calls.
+//! Memory of entities that nobody calls.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use rivven_cluster::{Consistency, KvEntry};
 use tokio::time::{Instant, sleep, sleep_until};
 use xtask_support::usage;
 
-use super::{
-    cluster::{LIMIT, Nodes, sum_of},
-    node::{Add, Counter},
+use super::cluster::{LIMIT, Nodes, sum_of};
+use crate::bench::{
+    report::Report,
+    width::services::{Add, Counter},
 };
-use crate::bench::report::Report;
 
 /// Start of the keys of entities, and the text of the same length that replaces it, because clients may not write there.
 const PREFIX: &str = "rivven/entities/";
