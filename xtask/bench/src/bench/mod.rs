@@ -109,7 +109,7 @@ pub(crate) fn log(root: &Path, args: &LogArgs) -> Result<bool> {
     optimized(root, || log::main(root, args))
 }
 
-/// Runs `cargo xtask bench backup`. It only starts other entities, so it needs no optimised build of this one.
+/// Runs `cargo xtask bench backup`. It only starts other programs, so it needs no optimised build of this one.
 pub(crate) fn backup(root: &Path, args: &backup::Args) -> Result<bool> {
     runtime::with_one_worker()?
         .block_on(backup::main(root, args))
