@@ -21,7 +21,7 @@ use rivven_transport_rpc::{
     identity::{Principal, Rights},
 };
 use rivven_types::NodeId;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::{
     RaftNode,
@@ -37,18 +37,24 @@ use crate::{
 /// turn of a task.
 const CORE_END_GRACE: Duration = Duration::from_secs(1);
 
-/// Reason why a proposed command has no response. The core may have written its entry, so the outcome is unknown.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum NoResponse {
-    CoreEnded,
-    DeadlinePassed,
-}
+/// Reasons why a proposed command has no response. The core may have written its entry, so the outcome is unknown.
+const CORE_ENDED: &str = "the node stopped before a quorum had stored the command";
+const DEADLINE_PASSED: &str = "the deadline passed before a quorum had stored the command";
 
-impl NoResponse {
-    const fn message(self) -> &'static str {
-        match self {
-            Self::CoreEnded => "the node stopped before a quorum had stored the command",
-            Self::DeadlinePassed => "the deadline passed before a quorum had stored the command",
+/// Responses to the proposals of a message that are not passed on, each with the position of its proposal.
+#[derive(Default)]
+pub(crate) struct Refusals(Vec<(usize, ProposeResponse)>);
+
+impl Refusals {
+    /// Adds the response to the proposal at `position`, which is behind all earlier ones.
+    pub(crate) fn add(&mut self, position: usize, response: ProposeResponse) {
+        self.0.push((position, response));
+    }
+
+    /// Inserts these responses into those to all other proposals.
+    pub(crate) fn merge_into(self, responses: &mut Vec<ProposeResponse>) {
+        for (position, response) in self.0 {
+            responses.insert(position.min(responses.len()), response);
         }
     }
 }
@@ -171,7 +177,8 @@ impl Inner {
         deadline: Instant,
     ) -> Result<Vec<ProposeResponse>, CallError> {
         if leader == self.node_id {
-            return Ok(self.propose_here(leader, proposals, deadline).await);
+            let written = timeout_at(deadline, self.propose_here(leader, proposals, deadline)).await;
+            return Ok(written.unwrap_or_else(|_late| vec![unknown(DEADLINE_PASSED); proposals.len()]));
         }
         if let Err(cause) = self.reach(leader).await {
             return Ok(vec![ProposeResponse::Stopped { cause }; proposals.len()]);
@@ -200,6 +207,8 @@ impl Inner {
 
     /// Proposes the commands of `sender` as the leader, and returns the response to each. Those that reach the log are
     /// adjacent there, in this order.
+    ///
+    /// The caller drops the future at `deadline`. The transport does so with one timer for all calls of a connection.
     pub(crate) async fn propose_here(
         &self,
         sender: NodeId,
@@ -249,47 +258,36 @@ impl Inner {
         {
             return (vec![response; proposals.len()], None);
         }
-        let mut responses: Vec<Option<ProposeResponse>> = Vec::with_capacity(proposals.len());
+        let mut refusals = Refusals::default();
         let mut commands = Vec::with_capacity(proposals.len());
         let levels = self.ask_levels_for(proposals).await;
-        for proposal in proposals {
+        for (position, proposal) in proposals.iter().enumerate() {
             match self.command(proposal, &levels).await {
-                Ok(command) => {
-                    commands.push(command);
-                    responses.push(None);
-                }
-                Err(refused) => responses.push(Some(refused)),
+                Ok(command) => commands.push(command),
+                Err(refused) => refusals.add(position, refused),
             }
         }
         await_renewal(&self.source, self.timing.lease(), deadline).await;
+        let count = commands.len();
         let proposed = Instant::now();
-        let (written, last, cause) = match timeout_at(deadline, raft.rounds.write(commands)).await {
-            Ok(Some(written)) => (written.responses, written.last, NoResponse::CoreEnded),
-            Ok(None) => (Vec::new(), None, NoResponse::CoreEnded),
-            Err(_late) => (Vec::new(), None, NoResponse::DeadlinePassed),
-        };
-        let mut written = written.into_iter();
-        let mut core_ended = false;
-        for response in responses.iter_mut().filter(|response| response.is_none()) {
-            *response = written.next().or_else(|| {
-                core_ended = cause == NoResponse::CoreEnded;
-                Some(unknown(cause.message()))
-            });
-        }
+        let mut written = raft.rounds.write(commands).await.unwrap_or_default();
         // The entries are written together, so the time of the last one stands for all.
-        if let Some(last) = last {
+        if let Some(last) = written.last {
             self.write_metrics.answered(last, proposed);
         }
-        if core_ended {
-            Box::pin(self.until_down()).await;
+        if written.responses.len() < count {
+            written.responses.resize(count, unknown(CORE_ENDED));
+            Box::pin(self.until_down(deadline)).await;
         }
-        (responses.into_iter().flatten().collect(), last)
+        refusals.merge_into(&mut written.responses);
+        (written.responses, written.last)
     }
 
     /// Waits up to [`CORE_END_GRACE`] until the status shows why the core has ended. The callers box this future,
     /// to keep those of ordinary proposals small.
-    async fn until_down(&self) {
-        let _ = timeout(CORE_END_GRACE, self.source.until_down()).await;
+    async fn until_down(&self, deadline: Instant) {
+        let until = deadline.min(Instant::now() + CORE_END_GRACE);
+        let _ = timeout_at(until, self.source.until_down()).await;
     }
 
     /// Asks the members for their feature levels if one of `proposals` finalises a level; once for all proposals.

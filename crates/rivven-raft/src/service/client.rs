@@ -1,6 +1,6 @@
 //! Handlers for clients: proposals, which followers forward too, and the search for the leader.
 
-use std::sync::Arc;
+use std::{mem, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::observer::Observer;
 use crate::{
-    node::{Inner, clients::departure::SHUTTING_DOWN, cut_off::without_leader},
+    node::{Inner, clients::departure::SHUTTING_DOWN, cut_off::without_leader, propose::Refusals},
     runtime::scope::entropy,
     service::{reject::malformed, relay},
     state::erased::MachineType,
@@ -60,45 +60,34 @@ pub(super) async fn propose_many(
         return Ok(vec![ProposeResponse::Stopped { cause }; proposals.len()]);
     };
     let observer = Observer::of(node.driver.observer.get(), &caller);
-    let unchecked: Vec<_> = proposals
+    let mut accepted: Vec<_> = proposals
         .iter()
         .map(|proposal| unchecked(&node, proposal))
         .collect();
-    let load = match node.admit_proposals(rights, &unchecked, caller.deadline).await {
+    let load = match node.admit_proposals(rights, &accepted, caller.deadline).await {
         Ok(load) => load,
         Err(response) => return Ok(vec![response; proposals.len()]),
     };
-    let Some(_admitted) = Proposal::admit(&unchecked, &node.proposal_limits) else {
+    let Some(_admitted) = Proposal::admit(&accepted, &node.proposal_limits) else {
         return Ok(vec![ProposeResponse::Overloaded; proposals.len()]);
     };
     let unanswered = observer
         .as_ref()
         .and_then(|observer| observer.remember(&proposals));
-    let (accepted, refused) = check_all(
-        &node,
-        caller.role,
-        rights,
-        proposals,
-        unchecked,
-        observer.as_ref(),
-    );
-    let responses = match via {
+    let refusals = check_all(&node, &caller, proposals, &mut accepted, observer.as_ref());
+    let mut all = match via {
         Via::Leader => {
             node.propose_here(caller.peer.node, &accepted, caller.deadline)
                 .await
         }
         Via::Relay => relay::propose(&node, &accepted, caller.deadline).boxed().await,
     };
-    node.charge_replies(rights, &responses);
+    node.charge_replies(rights, &all);
     let mut room = ProposeMany::MAX_REPLY_BYTES;
-    let mut responses = responses
-        .into_iter()
-        .map(|response| fit(&node, rights, &mut room, response));
-    // There is a response for each accepted proposal.
-    let all = refused
-        .into_iter()
-        .filter_map(|refused| refused.or_else(|| responses.next()));
-    let all: Vec<_> = all.collect();
+    for response in &mut all {
+        fit(&node, rights, &mut room, response);
+    }
+    refusals.merge_into(&mut all);
     if let Some(load) = load.filter(|_| ProposeResponse::none_done(&all)) {
         load.refund();
     }
@@ -119,52 +108,59 @@ fn unchecked(node: &Inner, proposal: &WireProposal) -> Proposal {
     }
 }
 
-/// Returns the allowed proposals, with the name of their client, and for each proposal its refusal if it has one.
+/// Leaves the allowed `proposals` in `unchecked`, with their requirements and the name of their client. Returns the
+/// refusals of the others.
 fn check_all(
     node: &Inner,
-    role: Option<Role>,
-    rights: &Rights,
+    caller: &Caller,
     proposals: Vec<WireProposal>,
-    unchecked: Vec<Proposal>,
+    unchecked: &mut Vec<Proposal>,
     observer: Option<&Observer>,
-) -> (Vec<Proposal>, Vec<Option<ProposeResponse>>) {
-    let mut accepted = Vec::with_capacity(proposals.len());
-    let mut refused = Vec::with_capacity(proposals.len());
-    let client = node.sender(rights);
-    for (proposal, unchecked) in proposals.into_iter().zip(unchecked) {
-        match check(node.shared.machine_type(), role, rights, &proposal) {
-            Ok(needs) => {
-                refused.push(None);
-                let proposal = Proposal { needs, ..unchecked };
-                accepted.push(match &client {
-                    Some(client) => proposal.of_client(client),
-                    None => proposal,
-                });
-            }
-            Err(refusal) => {
-                if let Some(observer) = observer {
-                    observer.refused(&proposal, &refusal);
-                }
-                refused.push(Some(ProposeResponse::Refused(refusal)));
-            }
+) -> Refusals {
+    let mut refusals = Refusals::default();
+    let client = node.sender(&caller.rights);
+    let check_one = |(unchecked, (position, proposal)): (Proposal, (usize, WireProposal))| match check(
+        node.shared.machine_type(),
+        caller.role,
+        &caller.rights,
+        &proposal,
+    ) {
+        Ok(needs) => {
+            let proposal = Proposal { needs, ..unchecked };
+            Some(match &client {
+                Some(client) => proposal.of_client(client),
+                None => proposal,
+            })
         }
-    }
-    (accepted, refused)
+        Err(refusal) => {
+            if let Some(observer) = observer {
+                observer.refused(&proposal, &refusal);
+            }
+            refusals.add(position, ProposeResponse::Refused(refusal));
+            None
+        }
+    };
+    let pairs = mem::take(unchecked)
+        .into_iter()
+        .zip(proposals.into_iter().enumerate());
+    *unchecked = pairs.filter_map(check_one).collect();
+    refusals
 }
 
 /// Caches a reply that does not fit into the message, until the caller fetches it.
-fn fit(node: &Inner, rights: &Rights, room: &mut usize, response: ProposeResponse) -> ProposeResponse {
+fn fit(node: &Inner, rights: &Rights, room: &mut usize, response: &mut ProposeResponse) {
     let ProposeResponse::Done { reply } = response else {
-        return response;
+        return;
     };
     if let Some(left) = room.checked_sub(reply.len()) {
         *room = left;
-        return ProposeResponse::Done { reply };
+        return;
     }
     let client = rights.sender().map(|client| client.name.clone());
-    ProposeResponse::Held {
-        ticket: node.reply_cache().put(client, reply, entropy(), Instant::now()),
-    }
+    let ticket = node
+        .reply_cache()
+        .put(client, mem::take(reply), entropy(), Instant::now());
+    *response = ProposeResponse::Held { ticket };
 }
 
 /// Returns a cached reply.
