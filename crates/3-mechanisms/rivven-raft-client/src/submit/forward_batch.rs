@@ -255,7 +255,7 @@ impl BatchForwarder {
             vec![self.forward_one(to, proposal.into(), deadline).await?]
         } else {
             let proposals: Vec<WireProposal> = proposals.iter().map(Into::into).collect();
-            self.send(to.node, proposals, CallCtx::until(deadline)).await?
+            Box::pin(self.send(to.node, proposals, CallCtx::until(deadline))).await?
         };
         for response in &mut responses {
             if let ProposeResponse::Held { ticket } = *response {
@@ -277,9 +277,8 @@ impl BatchForwarder {
             .is_ok();
         if is_lone && self.queues().is_empty() && !self.group.is_aborted() {
             let trace = TraceContext::sampled();
-            let responses = self
-                .send(to.node, vec![proposal], CallCtx { deadline, trace })
-                .await;
+            // Boxed, because the call would double the future of a proposal that only waits in the queue.
+            let responses = Box::pin(self.send(to.node, vec![proposal], CallCtx { deadline, trace })).await;
             // A proposal that has arrived meanwhile has begun the count again.
             let _ = self
                 .lone_proposals
