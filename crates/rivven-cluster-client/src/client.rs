@@ -230,6 +230,7 @@ pub struct Client {
     pub(crate) topics: Arc<Topics>,
     pub(crate) founding: FoundingCheck,
     endpoint: Arc<Endpoint>,
+    kv: Kv,
     guards: Guards,
     carrier: Carrier,
 }
@@ -290,12 +291,14 @@ impl Client {
         let endpoint = Arc::new(Endpoint(transport.clone()));
         let raft = rivven_raft_client::Client::connect(transport, nodes, timeout).await?;
         let topics = Arc::new(Topics::start(raft.clone()));
+        let guards = Guards::default();
         Ok(Self {
+            kv: Kv::remote(raft.clone(), &guards, DEFAULT_TIMEOUT),
             raft,
             topics,
             founding,
             endpoint,
-            guards: Guards::default(),
+            guards,
             carrier: Carrier::default(),
         })
     }
@@ -303,7 +306,7 @@ impl Client {
     /// Handle to the key-value map.
     #[must_use]
     pub fn kv(&self) -> Kv {
-        Kv::remote(self.raft.clone(), &self.guards, DEFAULT_TIMEOUT)
+        self.kv.clone()
     }
 
     /// Like [`Self::kv`], but each write is repeated until its outcome is known or its time is up, and is applied once, as

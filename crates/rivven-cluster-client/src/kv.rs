@@ -494,7 +494,7 @@ impl Kv {
 
     /// Ids and mark of this process's calls of entities.
     pub(crate) fn call_numbers(&self) -> &CallNumbers {
-        &self.guards.call_numbers
+        &self.guards.shared.call_numbers
     }
 
     /// Whether the shutdown of the node or client has reached its last steps.

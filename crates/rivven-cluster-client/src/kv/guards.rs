@@ -24,26 +24,32 @@ const MAX_NAMES: usize = 16;
 /// Places in the queues of locks and elections, of one node or client. Clones share them.
 ///
 /// Each place holds a receiver of the channel, which tells that the shutdown has begun.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Guards {
+    pub(super) shared: Arc<Shared>,
+}
+
+/// State behind one pointer, because programs clone a [`Kv`](super::Kv) for each request.
+#[derive(Debug)]
+pub(super) struct Shared {
     stops: watch::Sender<bool>,
     /// Names of the locks and elections that were held when the shutdown began.
     held: Arc<Mutex<BTreeSet<String>>>,
     /// Origin of the times at which the places, and other leases, are renewed together.
     pub(super) created: Instant,
     /// Sessions of the writes that apply once.
-    pub(super) writers: Arc<Writers>,
-    pub(super) call_numbers: Arc<CallNumbers>,
+    pub(super) writers: Writers,
+    pub(super) call_numbers: CallNumbers,
 }
 
-impl Default for Guards {
+impl Default for Shared {
     fn default() -> Self {
         Self {
             stops: watch::Sender::default(),
             held: Arc::default(),
             created: Instant::now(),
-            writers: Arc::default(),
-            call_numbers: Arc::default(),
+            writers: Writers::default(),
+            call_numbers: CallNumbers::default(),
         }
     }
 }
@@ -56,26 +62,26 @@ impl Guards {
     ///
     /// Also closes the sessions of the process.
     pub async fn release_dropped(&self) -> bool {
-        self.stops.send_replace(true);
-        let is_released = timeout(RELEASE_TIMEOUT, self.stops.closed()).await.is_ok();
-        self.writers.close().boxed().await;
+        self.shared.stops.send_replace(true);
+        let is_released = timeout(RELEASE_TIMEOUT, self.shared.stops.closed()).await.is_ok();
+        self.shared.writers.close().boxed().await;
         is_released
     }
 
     /// Names of some locks and elections that [`Self::release_dropped`] has left to their holders.
     #[must_use]
     pub fn still_held(&self) -> Vec<String> {
-        lock(&self.held).iter().cloned().collect()
+        lock(&self.shared.held).iter().cloned().collect()
     }
 
     pub(super) fn is_shutting_down(&self) -> bool {
-        *self.stops.borrow()
+        *self.shared.stops.borrow()
     }
 
     pub(super) fn register(&self) -> Awaited {
         Awaited {
-            stops: Some(self.stops.subscribe()),
-            held: Arc::clone(&self.held),
+            stops: Some(self.shared.stops.subscribe()),
+            held: Arc::clone(&self.shared.held),
         }
     }
 }

@@ -27,7 +27,7 @@ impl Kv {
     }
 
     pub(super) async fn propose_once(&self, op: Op) -> Result<OpResponse, WriteError> {
-        let writer = self.guards.writers.of(&self.backend);
+        let writer = self.guards.shared.writers.of(&self.backend);
         let command = op.into();
         let response = match &*self.backend {
             Backend::Client(remote) if writer.begin_write() => {

@@ -41,7 +41,7 @@ impl Kv {
     ) -> WriteError {
         // Three attempts fit into the time to live, even if none is answered.
         let kv = self.clone().with_timeout(ttl / 4);
-        let mut next = next_renewal(self.guards.created, asked, ttl);
+        let mut next = next_renewal(self.guards.shared.created, asked, ttl);
         let mut failure = None;
         while !holder.has_ended() {
             sleep_until(next).await;
@@ -56,7 +56,7 @@ impl Kv {
                 None if failure.is_some() => Instant::now() + ttl / 20,
                 None => {
                     holder.extend(asked, ttl);
-                    next_renewal(self.guards.created, asked, ttl)
+                    next_renewal(self.guards.shared.created, asked, ttl)
                 }
             };
         }

@@ -49,7 +49,7 @@ impl Kv {
         decide: Decide<'_>,
     ) -> Result<(), Explanation> {
         let deadline = Instant::now() + self.timeout;
-        let writer = self.guards.writers.of(&self.backend);
+        let writer = self.guards.shared.writers.of(&self.backend);
         let queue = writer.queues.of(key);
         loop {
             let write = self.join(&queue, options, deadline, decide).await?;
@@ -178,8 +178,14 @@ impl Kv {
 
     /// Random pause after a conflict. The id of a session and the time tell the processes apart.
     fn pause(&self, conflicts: u32, write_time: Duration, revision: u64) -> Duration {
-        let session = self.guards.writers.of(&self.backend).sessions.open_session();
-        let age = u64::from(self.guards.created.elapsed().subsec_nanos());
+        let session = self
+            .guards
+            .shared
+            .writers
+            .of(&self.backend)
+            .sessions
+            .open_session();
+        let age = u64::from(self.guards.shared.created.elapsed().subsec_nanos());
         let mut random = SplitMix64::new(session.map_or(age, |session| session.0), revision);
         let first = write_time.max(Duration::from_millis(1));
         random.up_to(
