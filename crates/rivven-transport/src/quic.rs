@@ -461,6 +461,7 @@ impl QuicTransportBuilder {
             incoming: connection_limits::IncomingLimits::default(),
             trust,
             denied: guard::Denied::new(Arc::default()),
+            has_denied: AtomicBool::new(false),
             revoked: guard::Revoked::new(Arc::default()),
             presented: Mutex::default(),
         });

@@ -134,7 +134,7 @@ impl CallLimits {
     }
 
     /// Waits for the permit of the call `spec` with `len` bytes, which holds it until it ends. `None` once closed. `served`
-    /// is the load of the program's handlers that run on this node. Cancel safe.
+    /// is the load of the program's handlers that run on this node, which only the call of a program needs. Cancel safe.
     ///
     /// # Errors
     /// Too many calls wait, or the deadline has passed.
@@ -151,7 +151,9 @@ impl CallLimits {
             if state.is_closed {
                 return Ok(None);
             }
-            state.ledger.set_credit(served);
+            if runs_program(spec.id) {
+                state.ledger.set_credit(served);
+            }
             let lane = state.ledger.lane_of(spec);
             let (waiter, turn) = state.arrive(lane, len, CallOrigin::of(spec));
             let permit = CallPermit {
@@ -168,7 +170,8 @@ impl CallLimits {
             Turn::Never => return Err(overloaded()),
             Turn::Later(granted) => granted,
         };
-        match timeout_at(deadline, granted).await {
+        // Boxed, so that the future of every call stays small.
+        match Box::pin(timeout_at(deadline, granted)).await {
             // The permit may have become free when the deadline had passed.
             Ok(granted) if Instant::now() < deadline => Ok(granted.ok().map(|()| permit)),
             Ok(_) | Err(_) => Err(overloaded()),

@@ -128,15 +128,15 @@ impl CallStream {
     /// `served` is the load of the program's handlers that run on this node.
     pub(super) async fn call(
         &self,
-        method: MethodSpec,
+        method: &MethodSpec,
         body: Bytes,
-        ctx: CallCtx,
+        ctx: &CallCtx,
         served: Load,
         parts: Option<&PartReceiver>,
     ) -> Result<Bytes, StreamCallError> {
         let permit = self
             .limits
-            .acquire(&method, body.len(), served, ctx.deadline)
+            .acquire(method, body.len(), served, ctx.deadline)
             .await;
         let Some(_permit) = permit.map_err(StreamCallError::Final)? else {
             return Err(StreamCallError::Gone(body));
@@ -144,7 +144,7 @@ impl CallStream {
         let remaining = ctx.remaining().as_millis();
         let kind = Kind::Request {
             deadline_ms: u32::try_from(remaining).unwrap_or(u32::MAX).max(1),
-            fields: self.fields(&method, parts.is_some()),
+            fields: self.fields(method, parts.is_some()),
             trace: ctx.trace,
         };
         let Some(entered) = self.enter(method, ctx.deadline, parts) else {
@@ -194,7 +194,7 @@ impl CallStream {
     }
 
     /// Adds a call to the table of pending calls. `None` if the stream accepts no further calls.
-    fn enter(&self, method: MethodSpec, deadline: Instant, parts: Option<&PartReceiver>) -> Option<Entered> {
+    fn enter(&self, method: &MethodSpec, deadline: Instant, parts: Option<&PartReceiver>) -> Option<Entered> {
         let mut pending = lock(&self.pending);
         if self.retired.load(Ordering::SeqCst) {
             return None;

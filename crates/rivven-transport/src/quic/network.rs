@@ -2,7 +2,7 @@
 
 use std::{
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::Ordering},
     time::Duration,
 };
 
@@ -12,7 +12,7 @@ use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
     AddressAnswer, CallCtx, CallError, Caller, LinkEstimate, LinkFault, LocalIdentity, MethodSpec, Network,
     PathStats, PeerIdentity, PeerStatus, TlsServer, TransferPipe, TransferSpec,
-    internal::{AcceptTls as _, CallOrigin, PartReceiver, failures, max_frame},
+    internal::{AcceptTls as _, CallOrigin, Load, PartReceiver, failures, max_frame},
 };
 use rivven_types::{NodeId, PeerAddr, internal::lock};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -48,7 +48,7 @@ pub(super) struct QuicNetwork {
 
 impl Drop for QuicNetwork {
     fn drop(&mut self) {
-        self.shared.closing.cancel();
+        self.shared.begin_closing();
         let endpoint = self.shared.close_connections();
         self.shared.upkeep.abort();
         self.shared.streams.abort();
@@ -62,14 +62,14 @@ impl QuicNetwork {
     async fn call_peer(
         &self,
         to: NodeId,
-        method: MethodSpec,
+        method: &MethodSpec,
         mut body: Bytes,
-        ctx: CallCtx,
+        ctx: &CallCtx,
         parts: Option<PartReceiver>,
     ) -> Result<Bytes, CallError> {
         let peer = self.dialable(to)?;
         let purpose = purpose(method.class);
-        let origin = CallOrigin::of(&method);
+        let origin = CallOrigin::of(method);
         let mut gone = None;
         loop {
             let outbound = match peer.route(purpose).open().filter(|_| gone.is_none()) {
@@ -93,16 +93,11 @@ impl QuicNetwork {
             let tried = Arc::downgrade(&outbound);
             outbound.note_use();
             drop(outbound);
-            match stream
-                .call(
-                    method,
-                    body,
-                    ctx,
-                    self.shared.router.program_load(),
-                    parts.as_ref(),
-                )
-                .await
-            {
+            let served = match origin {
+                CallOrigin::Core => Load::default(),
+                CallOrigin::Outermost | CallOrigin::Inner => self.shared.router.program_load(),
+            };
+            match stream.call(method, body, ctx, served, parts.as_ref()).await {
                 Ok(response) => return Ok(response),
                 Err(StreamCallError::Final(error)) => return Err(error),
                 Err(StreamCallError::Gone(unsent)) => (gone, body) = (Some(tried), unsent),
@@ -229,7 +224,7 @@ impl Network for QuicNetwork {
             if to == self.shared.local.node {
                 Box::pin(self.call_self(method, body, ctx)).await
             } else {
-                self.call_peer(to, method, body, ctx, parts).await
+                self.call_peer(to, &method, body, &ctx, parts).await
             }
         }
         .boxed()
@@ -341,6 +336,7 @@ impl Network for QuicNetwork {
     }
 
     fn deny(&self, node: NodeId) {
+        self.shared.has_denied.store(true, Ordering::SeqCst);
         self.shared
             .denied
             .send_if_modified(|denied| Arc::make_mut(denied).insert(node));
@@ -413,8 +409,7 @@ impl Network for QuicNetwork {
     fn shutdown(&self, grace: Duration) -> BoxFuture<'_, ()> {
         async move {
             let farewell_ends = Instant::now() + self.shared.crowd.farewell().min(grace);
-            self.shared.closing.cancel();
-            self.shared.in_flight.close();
+            self.shared.begin_closing();
             // Calls that outlast the grace period end with their connection.
             let _ = timeout(grace, self.shared.in_flight.wait()).await;
             // Closing the endpoint discards unsent data, so each peer confirms that it has received all answers.

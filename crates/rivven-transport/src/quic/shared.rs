@@ -108,6 +108,8 @@ pub(super) struct Shared {
     pub(super) incoming: IncomingLimits,
     pub(super) trust: Arc<Trust>,
     pub(super) denied: Denied,
+    /// Whether any node has ever been denied. Until then, a call need not lock `denied`.
+    pub(super) has_denied: AtomicBool,
     pub(super) revoked: Revoked,
     pub(super) presented: Mutex<Presented>,
 }
@@ -165,8 +167,15 @@ impl Shared {
         PauseLimit::handshake_delay(*lock(&self.last_queue))
     }
 
+    /// Begins the shutdown: no further call is started or served.
+    pub(super) fn begin_closing(&self) {
+        self.in_flight.close();
+        self.closing.cancel();
+    }
+
+    /// Whether the shutdown has begun. Every call asks this, so it does not take the lock of `closing`.
     pub(super) fn is_closing(&self) -> bool {
-        self.closing.is_cancelled()
+        self.in_flight.is_closed()
     }
 
     pub(super) fn connect(&self, remote: SocketAddr, name: &str) -> Result<quinn::Connecting, String> {
@@ -186,7 +195,7 @@ impl Shared {
             .tcp_client
             .as_ref()
             .and_then(|client| client.fallback.as_ref());
-        // A shutdown cancels `closing` before it takes the endpoint.
+        // A shutdown begins before it takes the endpoint.
         if let Some(settings) = fallback.filter(|_| endpoint.is_none() && !self.is_closing()) {
             let opened = self.open_endpoint(settings.clone());
             *endpoint = Some(opened.map_err(|error| format!("cannot open a UDP socket: {error}"))?);
@@ -237,7 +246,7 @@ impl Shared {
 
     /// Whether `node` must not have a connection.
     pub(super) fn is_denied(&self, node: NodeId) -> bool {
-        self.denied.borrow().contains(&node)
+        self.has_denied.load(atomic::Ordering::SeqCst) && self.denied.borrow().contains(&node)
     }
 
     /// Authenticates the peer of `connection` and checks that it is authorised. Monitors the connection from

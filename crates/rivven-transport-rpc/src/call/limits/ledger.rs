@@ -154,7 +154,8 @@ pub(super) struct Lane {
 pub(super) struct Ledger {
     sizes: &'static Sizes,
     all: Load,
-    /// A method with no call in flight has no entry, and neither has such a lane.
+    core: Load,
+    /// Calls of a program. A method with no call in flight has no entry, and neither has such a lane.
     methods: BTreeMap<MethodLane, Load>,
     lanes: BTreeMap<Lane, Load>,
     credit: Load,
@@ -165,6 +166,7 @@ impl Ledger {
         Self {
             sizes,
             all: Load::NONE,
+            core: Load::NONE,
             methods: BTreeMap::new(),
             lanes: BTreeMap::new(),
             credit: Load::NONE,
@@ -179,20 +181,30 @@ impl Ledger {
 
     /// Counts a call of `len` bytes as in flight, if the limits allow that.
     pub(super) fn try_enter(&mut self, lane: Lane, len: usize) -> bool {
-        let is_allowed = self.allows(lane, len);
-        if is_allowed {
-            self.all.enter(len);
-            self.methods.entry(lane.method).or_default().enter(len);
-            self.lanes.entry(lane).or_default().enter(len);
+        if !self.allows(lane, len) {
+            return false;
         }
-        is_allowed
+        self.all.enter(len);
+        match lane.method {
+            MethodLane::Core => self.core.enter(len),
+            MethodLane::Program(..) => {
+                self.methods.entry(lane.method).or_default().enter(len);
+                self.lanes.entry(lane).or_default().enter(len);
+            }
+        }
+        true
     }
 
     /// Reverts [`Self::try_enter`].
     pub(super) fn leave(&mut self, lane: Lane, len: usize) {
         self.all.leave(len);
-        leave(&mut self.methods, &lane.method, len);
-        leave(&mut self.lanes, &lane, len);
+        match lane.method {
+            MethodLane::Core => self.core.leave(len),
+            MethodLane::Program(..) => {
+                leave(&mut self.methods, &lane.method, len);
+                leave(&mut self.lanes, &lane, len);
+            }
+        }
     }
 
     pub(super) const fn credit(&self) -> Load {
@@ -200,7 +212,10 @@ impl Ledger {
     }
 
     pub(super) fn is_busy(&self, lane: Lane) -> bool {
-        self.lanes.contains_key(&lane)
+        match lane.method {
+            MethodLane::Core => self.core.calls > 0,
+            MethodLane::Program(..) => self.lanes.contains_key(&lane),
+        }
     }
 
     /// Lane of the call `spec`. The partition of a call stands in for its key.
@@ -218,10 +233,10 @@ impl Ledger {
 
     fn allows(&self, lane: Lane, len: usize) -> bool {
         let sizes = self.sizes;
-        let of_lane = self.lanes.get(&lane).copied().unwrap_or_default();
         let MethodLane::Program(Reverse(depth), _) = lane.method else {
-            return of_lane.has_room(len, Load::MAX_OF_CORE) && self.all.has_room(len, sizes.served);
+            return self.core.has_room(len, Load::MAX_OF_CORE) && self.all.has_room(len, sizes.served);
         };
+        let of_lane = self.lanes.get(&lane).copied().unwrap_or_default();
         let of_method = self.methods.get(&lane.method).copied().unwrap_or_default();
         let is_depth_uncertain = depth == 0 || depth == sizes.max_depth;
         let credit = if is_depth_uncertain {
