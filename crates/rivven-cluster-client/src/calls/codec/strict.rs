@@ -52,36 +52,58 @@ impl Progress<'_> {
     }
 }
 
+/// Fields of a struct that are named like the variants of a `Result`.
+#[derive(Clone, Copy)]
+struct ResultFields {
+    has_ok: bool,
+    has_err: bool,
+}
+
+impl ResultFields {
+    #[inline]
+    fn of(fields: Names) -> Self {
+        Self {
+            has_ok: fields.contains(&"Ok"),
+            has_err: fields.contains(&"Err"),
+        }
+    }
+
+    #[inline]
+    fn lacks(self, name: &str) -> bool {
+        (name == "Ok" && !self.has_ok) || (name == "Err" && !self.has_err)
+    }
+}
+
 /// Kind of value that a type has asked for, where its visitor would take more.
 #[derive(Clone, Copy)]
 enum Wanted {
     Any,
-    Struct(Names),
-    /// Name of a field of a struct with these fields.
-    Field(Names),
+    Struct(ResultFields),
+    /// Name of a field of a struct.
+    Field(ResultFields),
     /// Name of a variant.
     Variant,
-    /// Float with this many binary digits.
-    Float(u32),
+    F32,
+    F64,
     U128,
     I128,
 }
 
 impl Wanted {
-    fn takes_integer(self, magnitude: u64) -> bool {
+    #[inline]
+    const fn takes_integer(self, magnitude: u64) -> bool {
+        let zeros = magnitude.leading_zeros() + magnitude.trailing_zeros();
         match self {
             Self::Field(_) | Self::Variant => false,
-            Self::Float(digits) => {
-                magnitude.leading_zeros() + magnitude.trailing_zeros() + digits >= u64::BITS
-            }
+            Self::F32 => zeros + f32::MANTISSA_DIGITS >= u64::BITS,
+            Self::F64 => zeros + f64::MANTISSA_DIGITS >= u64::BITS,
             Self::Any | Self::Struct(_) | Self::U128 | Self::I128 => true,
         }
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "it checks for just that")]
     fn takes_float(self, value: f64) -> bool {
-        let is_f32 = matches!(self, Self::Float(f32::MANTISSA_DIGITS));
-        !is_f32 || value.is_nan() || f64::from(value as f32) == value
+        !matches!(self, Self::F32) || value.is_nan() || f64::from(value as f32) == value
     }
 }
 
@@ -141,7 +163,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Strict<'_, 'de, D> {
         deserialize_tuple(length: usize);
         deserialize_tuple_struct(name: &'static str, length: usize);
         deserialize_enum(name: &'static str, variants: Names);
-        deserialize_struct(name: &'static str, fields: Names) wants Wanted::Struct(fields);
+        deserialize_struct(name: &'static str, fields: Names) wants Wanted::Struct(ResultFields::of(fields));
     }
 
     scalars! {
@@ -149,8 +171,8 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Strict<'_, 'de, D> {
         [deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64] wants Wanted::Any;
         [deserialize_i128] wants Wanted::I128;
         [deserialize_u128] wants Wanted::U128;
-        [deserialize_f32] wants Wanted::Float(f32::MANTISSA_DIGITS);
-        [deserialize_f64] wants Wanted::Float(f64::MANTISSA_DIGITS);
+        [deserialize_f32] wants Wanted::F32;
+        [deserialize_f64] wants Wanted::F64;
     }
 
     fn is_human_readable(&self) -> bool {
@@ -200,7 +222,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Strict<'_, 'de, V> {
     fn visit_borrowed_str<E: de::Error>(self, text: &'de str) -> Result<V::Value, E> {
         if let Wanted::Field(fields) = self.wanted {
             // A struct would skip the variant as an unknown field, and so take a failure for a success.
-            if matches!(text, "Ok" | "Err") && !fields.contains(&text) {
+            if fields.lacks(text) {
                 return Err(E::custom("expected a struct, found a `Result`"));
             }
             self.progress.field.set(Some(text));
@@ -306,7 +328,7 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Strict<'_, 'de, A> {
     forward! {
         A::Error;
         tuple_variant(length: usize);
-        struct_variant(fields: Names) wants Wanted::Struct(fields);
+        struct_variant(fields: Names) wants Wanted::Struct(ResultFields::of(fields));
     }
 
     fn unit_variant(self) -> Result<(), A::Error> {
