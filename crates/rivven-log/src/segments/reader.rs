@@ -18,6 +18,9 @@ use crate::Batch;
 /// Largest read from a file, unless a frame needs more.
 pub(super) const MAX_READ_BYTES: usize = 1 << 20;
 
+/// Largest read from a file while the size of the next frame is unknown.
+const FIRST_READ_BYTES: usize = 4 << 10;
+
 /// Bytes that are searched for a frame at a time.
 const SEARCH_BYTES: usize = 64 << 10;
 
@@ -60,13 +63,15 @@ impl<'a> Reader<'a> {
     /// Reads the next frame. The end of the segment counts as damage.
     pub(super) fn next(&mut self) -> io::Result<Frame> {
         let (prefix, size) = self.prefix()?;
-        self.fill(Prefix::BYTES + size)?;
-        let bytes = self.buffer.slice(Prefix::BYTES..Prefix::BYTES + size);
+        let frame_bytes = Prefix::BYTES + size;
+        // Further frames probably have a similar size, and a part of a frame would be read in vain.
+        self.fill(frame_bytes, self.read_bytes - self.read_bytes % frame_bytes)?;
+        let bytes = self.buffer.slice(Prefix::BYTES..frame_bytes);
         let batch = Batch::decode(bytes).map_err(|error| self.damage(error))?;
         if batch.offset() != self.at.offset {
             return Err(self.damage("a batch has a wrong offset"));
         }
-        self.buffer.advance(Prefix::BYTES + size);
+        self.buffer.advance(frame_bytes);
         self.at = self.at.after(&batch);
         let end = self.at;
         Ok(Frame { prefix, batch, end })
@@ -74,6 +79,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the next frame, if there is an intact one whose batch has at most `max_bytes`.
     pub(super) fn next_within(&mut self, max_bytes: usize) -> Option<Frame> {
+        self.read_bytes = self.read_bytes.min(max_bytes);
         let has_more = self.at != self.segment.end && max_bytes > Batch::HEADER_BYTES;
         (has_more && self.prefix().ok()?.1 <= max_bytes).then(|| self.next().ok())?
     }
@@ -110,13 +116,13 @@ impl<'a> Reader<'a> {
     }
 
     fn prefix(&mut self) -> io::Result<(Prefix, usize)> {
-        self.fill(Prefix::CHECKED_BYTES)?;
+        self.fill(Prefix::CHECKED_BYTES, self.read_bytes.min(FIRST_READ_BYTES))?;
         Prefix::decode(self.salt, self.at.position, &self.buffer)
             .ok_or_else(|| self.damage("a frame has a wrong checksum"))
     }
 
-    /// Extends the buffer to at least `bytes`.
-    fn fill(&mut self, bytes: usize) -> io::Result<()> {
+    /// Extends the buffer to at least `bytes`. If that needs a read, extends it to `wanted`.
+    fn fill(&mut self, bytes: usize, wanted: usize) -> io::Result<()> {
         let known = self.buffer.len();
         if known >= bytes {
             return Ok(());
@@ -126,7 +132,7 @@ impl<'a> Reader<'a> {
             return Err(self.damage("a frame exceeds the segment"));
         }
         // Also read the next frame's prefix, whose size tells whether that frame is wanted.
-        let ahead = (bytes.max(self.read_bytes) + Prefix::CHECKED_BYTES).min(left);
+        let ahead = (bytes.max(wanted) + Prefix::CHECKED_BYTES).min(left);
         let read = match self.read(ahead) {
             // The error may concern only the read-ahead, so retry with just the needed bytes.
             Err(_) if ahead > bytes => self.read(bytes),

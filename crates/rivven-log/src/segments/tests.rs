@@ -100,6 +100,38 @@ fn conforms_on_a_real_disk() {
     );
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_reader_takes_each_byte_from_the_file_about_once() {
+    let read_by_this_thread = || {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        counters
+            .split_whitespace()
+            .nth(1)
+            .unwrap()
+            .parse::<u64>()
+            .unwrap()
+    };
+    for (count, size) in [(2_000, 100), (8, 55_000), (4, 110_000)] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut log = open(dir.path(), u64::MAX).unwrap();
+        let batches = Vec::from_iter((0..count).map(|offset| sized(offset, size)));
+        log.append(&batches).unwrap();
+        let before = read_by_this_thread();
+        let mut offset = 0;
+        while offset < count {
+            offset = log
+                .read(offset, 50_000.max(size * 9 / 5))
+                .unwrap()
+                .last()
+                .unwrap()
+                .end();
+        }
+        let read = read_by_this_thread() - before;
+        assert!(read <= log.size() * 11 / 10, "{read} bytes for frames of {size}");
+    }
+}
+
 #[test]
 fn conforms_with_power_cuts() {
     for (seed, segment_bytes) in (0..).zip([1, 1000, 5000, 200_000, u64::MAX]) {
