@@ -8,7 +8,7 @@ use std::{
 
 use rivven_cluster::transport::TaskGroup;
 use rivven_types::internal::lock;
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, task::yield_now};
 
 /// Normally, at most `THREADS` threads answer queries. If queries are stuck behind slow queries, more threads are
 /// started, up to `MAX_THREADS` in total.
@@ -47,7 +47,13 @@ impl Readers {
             drop((!done.is_closed()).then(|| done.send(work())))
         }));
         if !line.is_starting && line.threads < THREADS {
-            self.add_thread(line, tasks);
+            let thread = self.add_thread(line);
+            let group = tasks.clone();
+            // The thread would otherwise answer each query before the next is queued, and be woken for each.
+            tasks.spawn(async move {
+                yield_now().await;
+                group.blocking(thread);
+            });
         }
         Some(result)
     }
@@ -57,16 +63,17 @@ impl Readers {
     pub(super) fn hurry(&self, tasks: &TaskGroup) {
         let line = lock(&self.0);
         if !line.waiting.is_empty() && line.threads < MAX_THREADS {
-            self.add_thread(line, tasks);
+            tasks.blocking(self.add_thread(line));
         }
     }
 
-    fn add_thread(&self, mut line: MutexGuard<'_, Line>, tasks: &TaskGroup) {
+    /// Counts a further thread, and returns its work.
+    fn add_thread(&self, mut line: MutexGuard<'_, Line>) -> impl FnOnce() + Send + use<> {
         line.is_starting = true;
         line.threads += 1;
         drop(line);
         let line = Arc::clone(&self.0);
-        tasks.blocking(move || drain(&line));
+        move || drain(&line)
     }
 }
 
@@ -86,6 +93,18 @@ mod tests {
     use tokio::runtime::Handle;
 
     use super::*;
+
+    #[tokio::test]
+    async fn queries_that_are_ready_together_share_one_start_of_a_thread() {
+        let tasks = TaskGroup::new(Handle::current());
+        let readers = Readers::default();
+        let answers = Vec::from_iter((0..10_000).map(|_| readers.run(&tasks, || ()).unwrap()));
+        assert_eq!(lock(&readers.0).waiting.len(), answers.len());
+        assert_eq!(lock(&readers.0).threads, 1);
+        for answer in answers {
+            answer.await.unwrap();
+        }
+    }
 
     #[tokio::test]
     async fn a_query_is_refused_while_the_limit_waits_and_taken_again_afterwards() {
