@@ -42,10 +42,12 @@ impl Tree {
         #[cfg(target_os = "linux")]
         let _ = nix::sys::prctl::set_child_subreaper(true);
         let own = getpid();
-        let children = processes().into_iter().filter(|process| process.parent == own);
+        let had_children = has_children();
+        let table = if had_children { processes() } else { Vec::new() };
+        let children = table.into_iter().filter(|process| process.parent == own);
         Self {
             foreign: children.map(|process| process.pid).collect(),
-            had_children: has_children(),
+            had_children,
             keeper: None,
         }
     }

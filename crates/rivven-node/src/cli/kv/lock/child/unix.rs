@@ -14,6 +14,7 @@ use nix::{
     sys::signal::{Signal, kill, killpg},
     unistd::Pid,
 };
+use rivven_types::internal::Backoff;
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep, sleep_until, timeout},
@@ -187,7 +188,9 @@ impl Child {
 
     /// Waits until no process is left, and keeps sending them `signal`.
     async fn ended(&mut self, signal: Option<Signal>) {
-        while !self.members().is_empty() || self.tree.has_child() {
+        // The keeper ends just after the command, and no event reports the end of a grandchild.
+        let mut pauses = Backoff::new(Duration::from_millis(1), POLL_INTERVAL);
+        while self.has_processes() {
             if let Some(signal) = signal {
                 // Reaches a whole group at once, also if the process table cannot be read.
                 if !self.shares_terminal {
@@ -195,8 +198,14 @@ impl Child {
                 }
                 self.send(signal);
             }
-            sleep(POLL_INTERVAL).await;
+            sleep(pauses.advance()).await;
         }
+    }
+
+    /// Reads the process table only if no child is left.
+    fn has_processes(&mut self) -> bool {
+        self.reap();
+        self.tree.has_child() || !self.members().is_empty()
     }
 
     fn send(&mut self, signal: Signal) {
