@@ -49,6 +49,9 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_se
 /// only the first few rounds.
 const LEAST_DELAY: Backoff = Backoff::new(Duration::from_millis(1), RETRY.pause());
 
+/// Longest wait for the other voters of a new cluster to start Raft.
+const VOTERS_TIMEOUT: Duration = Duration::from_millis(250);
+
 /// Delays between attempts to set the first feature level. The other founders start Raft at about the same time.
 const LEVEL_RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_secs(2));
 
@@ -82,6 +85,7 @@ pub async fn run(starter: Arc<RaftStarter>) {
     }
     // Founders beyond the voter target join as learners.
     let voters = founding.founders.iter().take(config.members.voter_target);
+    await_voters(&node, voters.clone().map(|(voter, _)| *voter).collect()).await;
     let voters = voters.map(|(node, founder)| (*node, (founder.addr.clone(), founder.instance)));
     match node.initialize_bound(voters.collect()).await {
         Ok(()) => {
@@ -100,6 +104,18 @@ pub async fn run(starter: Arc<RaftStarter>) {
         Err(InitializeError::AlreadyInitialized) => {}
         Err(error) => problems.note_error(&error),
     }
+}
+
+/// Waits a moment until the other voters have started Raft too. An earlier request for their votes would be lost, and
+/// would be repeated only after an election timeout.
+async fn await_voters(node: &RaftNode<ClusterState>, voters: Vec<NodeId>) {
+    let started = voters.into_iter().map(|voter| async move {
+        let mut delay = LEAST_DELAY;
+        while !node.is_started_on(voter).await {
+            sleep(delay.advance()).await;
+        }
+    });
+    let _ = timeout(VOTERS_TIMEOUT, join_all(started)).await;
 }
 
 /// Finalises the newest feature level that all founders of a new cluster support, once they are reachable. If one of

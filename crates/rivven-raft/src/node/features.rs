@@ -103,6 +103,12 @@ impl<S: StateMachine> RaftNode<S> {
         self.inner().finalize_feature(feature, level).await
     }
 
+    /// Whether `node` runs its part of this group. Asks it, for at most 2 s.
+    #[doc(hidden)]
+    pub async fn is_started_on(&self, node: NodeId) -> bool {
+        self.inner().supported_by(node).boxed().await.is_ok()
+    }
+
     /// Highest level of each feature that this node supports.
     #[must_use]
     pub fn supported_features(&self) -> BTreeMap<String, u32> {

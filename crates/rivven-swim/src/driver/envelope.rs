@@ -75,6 +75,13 @@ impl Envelope {
         }
     }
 
+    /// Waits until [`Self::pack`] has the keys that it needs. Cancel safe.
+    pub(super) async fn has_keys(&self) {
+        if let Self::Sealed { keys, .. } = self {
+            keys.present().await;
+        }
+    }
+
     /// Wraps `payload` and stores the result in `out`, replacing its content.
     pub(super) fn pack(&mut self, payload: &[u8], out: &mut Vec<u8>) -> Result<(), SealError> {
         match self {

@@ -1,6 +1,6 @@
 //! Socket task: moves data between the socket and the protocol core, without protocol decisions.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration, vec, vec::Vec};
+use std::{collections::VecDeque, net::SocketAddr, sync::Arc, time::Duration, vec, vec::Vec};
 
 use rivven_transport_rpc::{TaskGroup, plain_addr};
 use rivven_transport_seal::datagram::SealError;
@@ -19,6 +19,9 @@ use crate::{Broadcast, Command, Event, MAX_DATAGRAM_LEN, MemberEvent, StreamEven
 
 /// Upper limit for datagrams received before timers are handled.
 const BATCH: usize = 256;
+
+/// Upper limit for datagrams that wait for the first keys. The oldest are dropped.
+const MAX_UNSEALED: usize = 16;
 
 /// Minimum interval between warnings about rejected datagrams.
 const REFUSAL_REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -42,6 +45,8 @@ pub(super) struct Runner {
     streams: Option<Streams>,
     tasks: Option<TaskGroup>,
     waits_for_keys: bool,
+    /// Payloads that wait for the first keys, so that a node joins as soon as it has them.
+    unsealed: VecDeque<(SocketAddr, Vec<u8>)>,
     refused: u64,
     reported: Option<Instant>,
     log: EventLog,
@@ -66,6 +71,7 @@ impl Runner {
             streams: None,
             tasks: None,
             waits_for_keys: false,
+            unsealed: VecDeque::new(),
             refused: 0,
             reported: None,
             log: EventLog::default(),
@@ -98,6 +104,11 @@ impl Runner {
                     if let Err(error) = ready {
                         warn!(%error, "gossip socket failed; trying again");
                         tokio::time::sleep(SOCKET_ERROR_PAUSE).await;
+                    }
+                }
+                () = self.envelope.has_keys(), if !self.unsealed.is_empty() => {
+                    for (to, payload) in std::mem::take(&mut self.unsealed) {
+                        self.send(to, &payload);
                     }
                 }
                 () = due => {}
@@ -183,6 +194,7 @@ impl Runner {
         if let Err(error) = self.envelope.pack(payload, &mut self.payload) {
             self.count(error.code());
             if error != SealError::NoKeys {
+                self.waits_for_keys = false;
                 warn!(%error, code = error.code(), "gossip datagram not sealed");
             } else if !std::mem::replace(&mut self.waits_for_keys, true) {
                 // All probes are lost until the keys arrive.
@@ -197,6 +209,11 @@ impl Runner {
     fn send(&mut self, to: SocketAddr, payload: &[u8]) {
         if self.pack(payload) {
             self.socket.send_to(&self.payload, to);
+        } else if self.waits_for_keys {
+            if self.unsealed.len() == MAX_UNSEALED {
+                self.unsealed.pop_front();
+            }
+            self.unsealed.push_back((to, payload.to_vec()));
         }
     }
 

@@ -394,6 +394,25 @@ async fn a_change_of_gossip_keys_causes_no_suspicion() {
 }
 
 #[tokio::test]
+async fn a_member_joins_as_soon_as_its_keys_come() {
+    let key = GossipKey::from_bytes([3; 32]);
+    let one = start(1, 1, any_port(), &[], &key).await;
+    let keys = GossipKeys::empty();
+    // Its next attempt is due only after the time limit of this test.
+    let slow_config = SwimConfig {
+        protocol_period_ms: 60_000,
+        suspect_timeout_ms: 600_000,
+        ..config(any_port(), &[one.local_addr()])
+    };
+    let builder = SwimNode::builder(slow_config).identity(local(2, 1)).key(&keys);
+    let two = builder.start().await.unwrap();
+    let unsealed = || two.dropped().get("datagram-no-keys").copied();
+    wait_for("the last request of the first attempt", || unsealed() >= Some(5)).await;
+    keys.set(Arc::new(KeyRing::bootstrap(key)));
+    wait_for("meeting", || sees(&one, 2, MemberState::Alive)).await;
+}
+
+#[tokio::test]
 async fn a_member_whose_keys_come_late_is_mute_until_they_do() {
     let key = GossipKey::from_bytes([3; 32]);
     let one = start(1, 1, any_port(), &[], &key).await;

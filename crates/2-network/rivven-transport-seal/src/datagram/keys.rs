@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use arc_swap::{ArcSwapOption, Guard};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, SetOnce};
 
 use super::{GossipKey, KeyRing};
 
@@ -18,6 +18,7 @@ struct Shared {
     ring: ArcSwapOption<KeyRing>,
     /// Notified when a datagram arrives that no key of the ring opens.
     missing: Notify,
+    has_ring: SetOnce<()>,
 }
 
 impl fmt::Debug for GossipKeys {
@@ -45,6 +46,14 @@ impl GossipKeys {
     /// Replaces the ring for all datagrams sealed or opened after this call.
     pub fn set(&self, ring: Arc<KeyRing>) {
         self.0.ring.store(Some(ring));
+        // Fails for each ring but the first.
+        let _ = self.0.has_ring.set(());
+    }
+
+    /// Waits until there is a ring. Cancel safe.
+    #[doc(hidden)]
+    pub async fn present(&self) {
+        self.0.has_ring.wait().await;
     }
 
     /// Ring in use.

@@ -8,7 +8,10 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_transport_rpc::{CallCtx, CallError, Rejection, Router, TaskGroup, Transport};
-use rivven_types::{Explain as _, NodeId, codes, explain, internal::lock};
+use rivven_types::{
+    Explain as _, NodeId, codes, explain,
+    internal::{Backoff, lock},
+};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -27,8 +30,8 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// that the whole cluster is starting.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Interval between fetches of a starting node.
-const START_INTERVAL: Duration = Duration::from_millis(50);
+/// Pauses between the fetches of a starting node, which learns of its first peers within milliseconds.
+const START_PAUSES: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(50));
 
 /// Minimum interval between fetches for missing keys, because forged datagrams trigger fetches too.
 pub(super) const FETCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -292,11 +295,12 @@ impl KeyRingStore {
     ) {
         let mut turn = usize::try_from(transport.local().node).unwrap_or_default();
         let start = Instant::now();
+        let mut pauses = START_PAUSES;
         while !alone && self.keys.ring().is_none() && start.elapsed() < START_TIMEOUT {
             if self.ask_some(&transport, &peers(), &mut turn).await {
                 break;
             }
-            sleep(START_INTERVAL).await;
+            sleep(pauses.advance()).await;
         }
         self.release();
         // Spread by node id, so nodes that start together do not fetch together.
