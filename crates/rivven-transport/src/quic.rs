@@ -392,11 +392,7 @@ impl QuicTransportBuilder {
         let addr = self.bind.unwrap_or_else(|| default_bind(is_member));
         // An operator or client accepts connections only if it was given an address.
         let accepts = is_member || self.bind.is_some();
-        let tcp_client = match self.carrier {
-            Carrier::Tcp => Some(tcp_client(&trust, None)?),
-            Carrier::Auto if !accepts => Some(tcp_client(&trust, Some(endpoint.clone()))?),
-            Carrier::Auto | Carrier::Quic => None,
-        };
+        let tcp_client = tcp_client_of(self.carrier, accepts, &trust, &endpoint)?;
         let given = self
             .runtime
             .or_else(|| tcp_client.is_some().then(|| callers.clone()));
@@ -499,6 +495,20 @@ impl Sockets {
                 Err(_) => further_attempts -= 1,
             }
         }
+    }
+}
+
+/// State for dialling over TCP, if an endpoint with this `carrier` does that. `accepts` is whether it listens itself.
+fn tcp_client_of(
+    carrier: Carrier,
+    accepts: bool,
+    trust: &Arc<trust::Trust>,
+    endpoint: &EndpointConfig,
+) -> Result<Option<TcpClient>, BindError> {
+    match carrier {
+        Carrier::Tcp => tcp_client(trust, None).map(Some),
+        Carrier::Auto if !accepts => tcp_client(trust, Some(endpoint.clone())).map(Some),
+        Carrier::Auto | Carrier::Quic => Ok(None),
     }
 }
 
