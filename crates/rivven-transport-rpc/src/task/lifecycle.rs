@@ -3,9 +3,21 @@
 #[cfg(test)]
 mod tests;
 
-use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc, time::Duration};
+use std::{
+    borrow::Cow,
+    collections::BTreeMap,
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::{Notify, watch},
+    time::timeout,
+};
 
 use super::supervisor::{Supervisor, TaskFailure};
 
@@ -44,7 +56,9 @@ pub struct Lifecycle(Arc<Shared>);
 struct Shared {
     state: watch::Sender<State>,
     /// All work with a lower number is cut. Separate from `state`, so that the end of one call wakes no other call.
-    cut_below: watch::Sender<u64>,
+    cut_below: AtomicU64,
+    /// Notified when `cut_below` has risen. Every call that waits listens here, which costs less than a subscription.
+    cut: Notify,
     supervisor: Supervisor,
 }
 
@@ -221,9 +235,15 @@ impl Work {
     ///
     /// Cancel safety: a dropped future has no effect.
     pub async fn cut(&self) {
-        let mut cut_below = self.lifecycle.0.cut_below.subscribe();
-        // The wait cannot fail, because `self` keeps the sender alive.
-        let _ = cut_below.wait_for(|below| *below > self.number).await;
+        let shared = &self.lifecycle.0;
+        loop {
+            // Created first, so that it also sees a cut between the check and its first poll.
+            let risen = shared.cut.notified();
+            if shared.cut_below.load(Ordering::SeqCst) > self.number {
+                return;
+            }
+            risen.await;
+        }
     }
 }
 
@@ -321,7 +341,8 @@ impl Lifecycle {
             return Vec::new();
         }
         let names = self.unfinished(mark);
-        self.0.cut_below.send_modify(|below| *below = mark.max(*below));
+        self.0.cut_below.fetch_max(mark, Ordering::SeqCst);
+        self.0.cut.notify_waiters();
         let _ = timeout(CLEAN_UP_TIME, self.finished(mark)).await;
         // Forget the work that ignores the cut, so that no later phase waits for it or names it again.
         self.0
