@@ -116,13 +116,12 @@ impl Target {
             Receiver::Node(id) => Some(*id),
             Receiver::Owner { set, key } => {
                 let answer = async move {
-                    requester
+                    let answer = requester
                         .call_owner_bytes(Addressee::Owner, spec, set, key, &body, ctx)
-                        .await
+                        .await;
+                    answer.map_err(|error| self.explain(spec, error))
                 };
-                return answer
-                    .map(move |answer| answer.map_err(|error| self.explain(spec, error)))
-                    .boxed();
+                return answer.boxed();
             }
         };
         let answer = async move {
@@ -214,7 +213,8 @@ impl Requester {
     ) -> Result<Bytes, CallError> {
         match node {
             Some(node) => self.send_to(node, call, ctx).await,
-            None => self.send_to_any(call, ctx).await,
+            // Boxed, so that the future of a call to one node is small.
+            None => Box::pin(self.send_to_any(call, ctx)).await,
         }
     }
 }

@@ -134,7 +134,8 @@ impl Requester {
                 route.recheck();
                 return Err(error);
             };
-            if timeout(pause, route.until_other(&leader)).await.is_ok() {
+            // Boxed, because few calls pause, and the future of each is moved several times.
+            if Box::pin(timeout(pause, route.until_other(&leader))).await.is_ok() {
                 retry.shorten_pause();
             }
         }
