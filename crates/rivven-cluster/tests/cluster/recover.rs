@@ -31,6 +31,8 @@ async fn a_recovery_that_was_interrupted_was_never_begun_or_is_ended_by_the_next
     let nodes = new_rig(3);
     let all = nodes.start_all().await;
     all[0].kv().put("a", "1").await.unwrap();
+    // The put needs only a quorum. The read waits until this node has the key too.
+    all[0].kv().get("a", Consistency::Linearizable).await.unwrap();
     stop(all).await;
     let data = nodes.path().join("data-1");
     let before = nodes.path().join("before");
