@@ -13,7 +13,7 @@
 //! | `congestion`, `jumbo`, `black_hole`, `mtu_probe` | the rate and the size of packets |
 //! | `frame`, `call_stream`, `pending`, `write` | send calls and receive answers |
 //! | `inbound`, `serve`, `handlers`, `served_limits`, `read` | receive calls and send answers |
-//! | `transfer`, `control`, `ping_check` | transfers; pings and requests to leave a connection |
+//! | `transfer`, `control`, `ping_check`, `udp_check` | transfers; pings and requests to leave a connection |
 //! | `carrier`, `dial::carriers`, `dial::over_tcp`, `accept::over_tcp` | use the streams of [`crate::tcp`] in place of QUIC, for clients |
 //! | `accept::for_http` | authenticates the connections of the HTTP API |
 //! | `join_client`, `join_server`, `join_attempts` | the single call of a node without a certificate |
@@ -75,6 +75,7 @@ mod standby;
 mod tests;
 mod transfer;
 pub(crate) mod trust;
+mod udp_check;
 #[cfg(feature = "fuzzing")]
 mod unfinished;
 mod version_probe;

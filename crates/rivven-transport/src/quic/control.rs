@@ -25,6 +25,7 @@ use super::{
     ping_check::{Counts, PingAction, PingCheck, tolerated_pings},
     route::{Link, Route},
     shared::Shared,
+    udp_check::UdpCheck,
 };
 use crate::{
     identity::NodeIdentity,
@@ -103,10 +104,9 @@ async fn send_pings(
     send: &mut SendStream,
 ) -> Result<(), WriteError> {
     let connection = &outbound.connection;
-    let silence = match connection.as_quic() {
-        Some(_) => shared.silence,
-        None => shared.silence.max(TCP_SILENCE),
-    };
+    let is_tcp = connection.as_quic().is_none();
+    let may_probe = is_tcp && !shared.has_only_tcp();
+    let mut udp = UdpCheck::new(shared.local_addr, connection.remote_address(), may_probe);
     let mut check = PingCheck::new(shared.pace, Instant::now());
     let mut number = 0;
     let mut done = false;
@@ -134,9 +134,15 @@ async fn send_pings(
                 send.write_all(&Message::Done.encode()).await?;
                 continue;
             }
+            () = udp.run() => {}
             () = tick => {}
         }
-        let tolerated = tolerated_pings(silence, connection.rtt().min(MAX_ROUND_TRIP));
+        let round_trip = connection.rtt().min(MAX_ROUND_TRIP);
+        let over_quic = tolerated_pings(shared.silence, round_trip);
+        let tolerated = match is_tcp && !udp.confirms_silence() {
+            true => tolerated_pings(shared.silence.max(TCP_SILENCE), round_trip),
+            false => over_quic,
+        };
         check.expect_queue(*lock(&route.queue));
         let counts = Counts {
             received: connection.arrivals(),
@@ -145,7 +151,8 @@ async fn send_pings(
             waiting: outbound.waiting() + usize::from(done),
         };
         let action = check.tick(Instant::now(), counts, tolerated);
-        pause = check.pause(tolerated);
+        udp.update(check.unanswered() >= over_quic / 2);
+        pause = check.pause(if udp.is_off() { tolerated } else { over_quic });
         match action {
             PingAction::Wait => {}
             PingAction::Rest(time) => rest = Some(time),
@@ -166,7 +173,10 @@ async fn send_pings(
                     missed = tolerated,
                     "closing connection: the peer does not answer pings"
                 );
-                outbound.fail("the peer fell silent: it answered no ping");
+                outbound.fail(match udp.confirms_silence() {
+                    true => "the peer fell silent: it answered no ping, and no probe over UDP",
+                    false => "the peer fell silent: it answered no ping",
+                });
                 connection.close(VarInt::from_u32(crate::close::SILENT), b"pings were not answered");
                 return Ok(());
             }

@@ -93,6 +93,11 @@ impl PingCheck {
         self.counts.started
     }
 
+    /// Number of pings since the last received packet.
+    pub(super) const fn unanswered(&self) -> u32 {
+        self.pings
+    }
+
     /// Time until the next tick. While the peer answers, that is a quarter of the silence that it is allowed anyway, so
     /// that thousands of busy clients rarely wake up.
     pub(super) fn pause(&self, tolerated: u32) -> Duration {

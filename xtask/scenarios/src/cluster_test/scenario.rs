@@ -42,7 +42,7 @@ pub(super) enum Scenario {
     Ipv6Only,
     /// the first nameserver never answers: the cluster forms nevertheless
     SilentNameserver,
-    /// a client on a host without a node writes and reads through every node
+    /// a client on a host without a node writes and reads through every node; then the leader's host vanishes
     RemoteClient,
     /// a node restarts with a new address and becomes leader: clients of another node reach it
     NewAddress,

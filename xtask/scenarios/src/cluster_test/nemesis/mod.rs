@@ -58,6 +58,8 @@ async fn start(context: &mut Context<'_>, lease_reads: bool) -> anyhow::Result<(
             config.gossip.protocol_period_ms = None;
             config.gossip.suspect_timeout_ms = None;
             config.raft.lease_reads = lease_reads;
+            // As after `init`. Default clients then use TCP, unless their host rejects it for the sake of a balancer.
+            config.tcp_clients = Some(true);
             Ok(())
         })?;
     }
