@@ -247,7 +247,9 @@ impl Replica {
         let this = Arc::clone(self);
         self.readers.run(&self.local.node.tasks, move || {
             let data = this.data.read().unwrap_or_else(PoisonError::into_inner);
-            this.run_query(data, &query, lowest, hashing)
+            let (index, queried) = this.begin_query(data, &query, lowest, hashing)?;
+            let reply = queried.and_then(Queried::finish);
+            Some(QueryOutcome { index, reply })
         })
     }
 
@@ -257,22 +259,29 @@ impl Replica {
         if self.opener.queries_may_block() || !self.quick.includes(query) {
             return None;
         }
-        let outcome = self.run_query(self.data.try_read().ok()?, query, lowest, Hashing::Off)?;
-        // The query may have failed because of this thread: tokio's blocking calls panic in a task.
-        if outcome.reply.is_err() {
-            self.quick.ban(query);
-            return None;
+        let (index, queried) = self.begin_query(self.data.try_read().ok()?, query, lowest, Hashing::Off)?;
+        match queried {
+            Ok(Queried::Done(reply)) => Some(QueryOutcome {
+                index,
+                reply: Ok(reply),
+            }),
+            Ok(Queried::OnView(_)) => None,
+            // The query may have failed because of this thread: tokio's blocking calls panic in a task.
+            Err(_) => {
+                self.quick.ban(query);
+                None
+            }
         }
-        Some(outcome)
     }
 
-    fn run_query(
+    /// Runs `query` as far as it needs the data, and notes its duration. Also returns the index of the data.
+    fn begin_query(
         &self,
         data: RwLockReadGuard<'_, Option<Open>>,
         query: &[u8],
         lowest: u64,
         hashing: Hashing,
-    ) -> Option<QueryOutcome> {
+    ) -> Option<(u64, Result<Queried, Failure>)> {
         let open = data.as_ref().filter(|open| open.mark.index >= lowest)?;
         let index = open.mark.index;
         let began = Instant::now();
@@ -285,8 +294,7 @@ impl Replica {
             Ok(Queried::OnView(_)) => self.quick.ban(query),
             Err(_) => {}
         }
-        let reply = queried.and_then(Queried::finish);
-        Some(QueryOutcome { index, reply })
+        Some((index, queried))
     }
 
     /// Captures the current data, and returns a function that writes it as an image (a full copy of the state).
