@@ -23,7 +23,11 @@ use tokio::{sync::oneshot, task::yield_now, time::Instant};
 use crate::wire::{Query, QueryMany, WireQueries, WireQuery, WireQueryResponse};
 
 /// Time for which a node that does not know [`QueryMany`] gets single calls. It may be upgraded meanwhile.
-const SINGLE_CALLS_TIME: Duration = Duration::from_secs(30);
+const OLD_NODE_PAUSE: Duration = Duration::from_secs(30);
+
+/// Time for which a node gets single calls after it has left reads unanswered. With large values, most reads of each batch
+/// would otherwise take two round trips.
+const UNANSWERED_PAUSE: Duration = Duration::from_secs(1);
 
 type Answer = Result<WireQueryResponse, CallError>;
 
@@ -168,6 +172,13 @@ impl SharedReads {
         lock(&self.state).batches.pop_front()
     }
 
+    fn pause_batches(&self, node: NodeId, pause: Duration) {
+        let now = Instant::now();
+        let mut state = lock(&self.state);
+        state.single_calls_until.retain(|_, until| now < *until);
+        state.single_calls_until.insert(node, now + pause);
+    }
+
     async fn send(&self, mut batch: Batch) {
         let abandoned = async {
             for caller in &mut batch.callers {
@@ -183,17 +194,15 @@ impl SharedReads {
         // Sending fails for callers that no longer wait.
         match answers {
             Ok(answers) => {
+                if answers.len() < batch.callers.len() {
+                    self.pause_batches(batch.node, UNANSWERED_PAUSE);
+                }
                 for (caller, answer) in batch.callers.into_iter().zip(answers) {
                     drop(caller.send(Ok(answer)));
                 }
             }
             Err(error) if error.code() == codes::UNKNOWN_METHOD => {
-                let now = Instant::now();
-                let mut state = lock(&self.state);
-                state.single_calls_until.retain(|_, until| now < *until);
-                state
-                    .single_calls_until
-                    .insert(batch.node, now + SINGLE_CALLS_TIME);
+                self.pause_batches(batch.node, OLD_NODE_PAUSE)
             }
             // Other callers may have more time.
             Err(CallError::Deadline) => {}
@@ -315,9 +324,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn reads_that_a_batch_leaves_unanswered_get_calls_of_their_own() {
+    async fn reads_that_a_batch_leaves_unanswered_get_calls_of_their_own_and_so_do_the_next() {
         let rig = Rig::new(Some(2));
         assert_eq!(rig.calls_of(&[Consistency::Stale; 5]).await, [1, 1, 1, 4]);
+        assert_eq!(rig.calls_of(&[Consistency::Stale; 3]).await, [1, 1, 1]);
+        sleep(UNANSWERED_PAUSE).await;
+        assert_eq!(rig.calls_of(&[Consistency::Stale; 3]).await, [1, 2]);
     }
 
     #[tokio::test(start_paused = true)]
