@@ -312,7 +312,7 @@ impl<S: StateMachine> Client<S> {
             let node = match stand_in {
                 Some(node) => {
                     let limit = deadline.min(Instant::now() + STAND_IN_TIMEOUT);
-                    if search.reach(node, limit).boxed().await.is_err() {
+                    if search.reach(node, limit).await.is_err() {
                         // The last one is followed by a pause, like a failed call.
                         if stand_ins.is_empty() {
                             may_retry(deadline).await;
@@ -367,7 +367,7 @@ impl<S: StateMachine> Client<S> {
     /// # Errors
     /// There is no connection by the deadline. The outcome is always "not done".
     pub async fn reach(&self, node: NodeId, ctx: CallCtx) -> Result<(), CallError> {
-        self.inner.search.reach(node, ctx.deadline).boxed().await
+        self.inner.search.reach(node, ctx.deadline).await
     }
 
     /// Tells the client that the program holds something that ends unless it is renewed within `ttl`, such as a lease

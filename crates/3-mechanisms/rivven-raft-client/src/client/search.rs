@@ -7,6 +7,7 @@ use std::{
 };
 
 use crate::wire::{CheckRelay, Members, Stay};
+use futures_util::FutureExt as _;
 use rivven_transport_rpc::{CallCtx, CallError, PeerStatus, TaskGroup, Transport};
 use rivven_types::{NodeId, PeerAddr, codes, internal::lock};
 use tokio::{
@@ -153,9 +154,13 @@ impl Search {
 
     /// Connects to `node`, and asks for its address if that is unknown or does not answer.
     pub(super) async fn reach(self: &Arc<Self>, node: NodeId, deadline: Instant) -> Result<(), CallError> {
-        if self.is_up(node) {
-            return Ok(());
+        match self.is_up(node) {
+            true => Ok(()),
+            false => self.connect(node, deadline).boxed().await,
         }
+    }
+
+    async fn connect(self: &Arc<Self>, node: NodeId, deadline: Instant) -> Result<(), CallError> {
         if !self.routes.borrow().knows(node) {
             self.refresh(deadline).await;
         }
