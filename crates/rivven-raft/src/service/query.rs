@@ -189,6 +189,7 @@ fn send_elsewhere(
 async fn applied_beyond(node: Arc<Inner>, wait: Option<WireWait>) -> Option<Arc<Inner>> {
     let Some(wait) = wait else { return Some(node) };
     let at_most = Duration::from_millis(wait.at_most_ms.min(MAX_QUERY_WAIT_MS).into());
+    node.shared.readers.feed.demand.renew();
     let mut applied = node.shared.watch_applied();
     let source = Arc::clone(&node.source);
     let waiting = Arc::downgrade(&node);
