@@ -388,8 +388,12 @@ fn typed_data(sizes: &Sizes) -> Vec<Row> {
             rows.push(beside_puts(row, own(work, callers), "our put", callers));
         }
     }
+    let callers = 4 * sizes.callers;
+    let row = Row::new(Feature::Entity, "256 callers").needs(Fixture::Shards);
+    let spread = own(OwnWork::EntityCall { entities: keys }, callers);
+    rows.push(beside_puts(row, spread, "our put", callers));
     // Without shared writes, one entity could not exceed the puts of one caller.
-    let hot = own(OwnWork::EntityCall { entities: 1 }, 4 * sizes.callers);
+    let hot = own(OwnWork::EntityCall { entities: 1 }, callers);
     let row = Row::new(Feature::Entity, "256 on one").needs(Fixture::Shards);
     rows.push(beside_puts(row, hot, "our lone put", 1));
 
