@@ -4,12 +4,12 @@
 //!
 //! - A *commit notice* is a request without entries. It waits for [`COMMIT_HOLD`], because under load entries follow
 //!   at once, and carry the commit index.
-//! - A follower is a *spare* if its latest entries were committed before it answered: the quorum did not need it. A
-//!   spare gets entries once in [`SPARE_INTERVAL`]. So entries after a pause leave at once, and it catches up that often.
+//! - A follower is *lazy* if its latest entries were committed before it answered: the quorum did not need it. A
+//!   lazy follower gets entries once in [`LAZY_INTERVAL`]. So entries after a pause leave at once, and it catches up that often.
 //!
-//! A spare stands in as soon as the quorum is slow: entries leave if they stay uncommitted for twice the time that its
-//! latest answer took. If it then answers before the commit, it is no spare any more, and the slower follower becomes
-//! one.
+//! A lazy follower stands in as soon as the quorum is slow: entries leave if they stay uncommitted for twice the time that its
+//! latest answer took. If it then answers before the commit, it is no longer lazy, and the slower follower becomes
+//! lazy.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -20,14 +20,14 @@ use super::append::{Append, bytes_of};
 /// Time that a commit notice waits for entries to carry it.
 const COMMIT_HOLD: Duration = Duration::from_millis(2);
 
-/// Shortest time between two requests with small entries to a spare.
-const SPARE_INTERVAL: Duration = Duration::from_millis(5);
+/// Shortest time between two requests with small entries to a lazy follower.
+const LAZY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Size of the held entries in bytes from which they leave: a larger request would save nothing more.
 const MAX_HELD_BYTES: usize = 64 << 10;
 
 /// Size of an entry in bytes from which it is not held, because the [pacing](crate::core::pacing) of large proposals
-/// waits for spares too.
+/// waits for lazy followers too.
 const LARGE_ENTRY_BYTES: usize = 4 << 10;
 
 /// Request that waits for one follower, and the facts that decide when it leaves.
@@ -36,8 +36,8 @@ pub(super) struct Hold {
     held: Option<Held>,
     /// Newest commit index among the requests.
     committed: Option<u64>,
-    /// Time that the follower's latest entries took, if it is a spare.
-    spare_latency: Option<Duration>,
+    /// Time that the follower's latest entries took, if it is lazy.
+    lazy_latency: Option<Duration>,
     /// Time at which entries have last left.
     entries_left: Option<Instant>,
     /// Last index and time of arrival of each held request that has uncommitted entries.
@@ -98,7 +98,7 @@ impl Hold {
 
     /// Records that the follower has stored the entries up to `last`, `latency` after they were sent.
     pub(super) fn stored(&mut self, last: u64, latency: Duration) {
-        self.spare_latency = (self.committed >= Some(last)).then_some(latency);
+        self.lazy_latency = (self.committed >= Some(last)).then_some(latency);
     }
 
     /// Whether entries are held, and not only a commit notice.
@@ -115,11 +115,11 @@ impl Hold {
             return Some(held.since + COMMIT_HOLD);
         }
         let is_small = held.bytes < MAX_HELD_BYTES && !held.has_large_entry;
-        let spare = self.spare_latency.zip(self.entries_left);
-        let Some((latency, entries_left)) = spare.filter(|_| is_small) else {
+        let lazy = self.lazy_latency.zip(self.entries_left);
+        let Some((latency, entries_left)) = lazy.filter(|_| is_small) else {
             return Some(held.since);
         };
-        let regular = entries_left + SPARE_INTERVAL;
+        let regular = entries_left + LAZY_INTERVAL;
         let stand_in = self.uncommitted.front().map(|(_, since)| *since + latency * 2);
         Some(stand_in.map_or(regular, |stand_in| stand_in.min(regular)))
     }

@@ -144,15 +144,15 @@ fn waiting() -> Demand {
     }
 }
 
-/// Steps after which the follower is a spare whose answer took 1 ms, followed by `more`. It got entry 11 at 0 ms.
-fn of_spare(more: impl IntoIterator<Item = Step>) -> Vec<Step> {
+/// Steps after which the follower is lazy and its answer took 1 ms, followed by `more`. It got entry 11 at 0 ms.
+fn of_lazy_follower(more: impl IntoIterator<Item = Step>) -> Vec<Step> {
     let first = [(0, request(10, 1, 10), At(1)), (0, request(11, 0, 11), At(9))];
     first.into_iter().chain(more).collect()
 }
 
-/// Steps of a spare beside one caller: the entries 12 to 16 arrive from 1 ms on, each with the previous commit.
+/// Steps of a lazy follower beside one caller: the entries 12 to 16 arrive from 1 ms on, each with the previous commit.
 fn beside_one_caller() -> Vec<Step> {
-    of_spare((11..16).map(|prev| (prev - 10, request(prev, 1, prev), At(9))))
+    of_lazy_follower((11..16).map(|prev| (prev - 10, request(prev, 1, prev), At(9))))
 }
 
 #[tokio::test(start_paused = true)]
@@ -163,25 +163,28 @@ async fn a_follower_that_the_quorum_did_not_need_gets_several_rounds_in_one_requ
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_spare_stands_in_for_a_slow_quorum_and_is_then_no_spare() {
-    let mut steps = of_spare([(1, request(11, 1, 11), At(4)), (5, request(12, 1, 12), At(6))]);
+async fn a_lazy_follower_stands_in_for_a_slow_quorum_and_is_then_not_lazy() {
+    let mut steps = of_lazy_follower([(1, request(11, 1, 11), At(4)), (5, request(12, 1, 12), At(6))]);
     // Requests with the same commit index get the answer of the first.
     steps[1].2 = At(4);
     assert_eq!(run(steps).await.sent, [(10, 0), (11, 3), (12, 5)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_spare_gets_entries_at_once_if_they_are_large_or_somebody_waits_for_them() {
+async fn a_lazy_follower_gets_entries_at_once_if_they_are_large_or_somebody_waits_for_them() {
     let mut large = request(11, 1, 11);
     let body = Bytes::from(vec![0; 4 << 10]);
     large.entries[0].payload = EntryPayload::Normal(LogCommand { namespace: 1, body });
-    assert_eq!(run(of_spare([(1, large, At(9))])).await.sent, [(10, 0), (11, 1)]);
+    assert_eq!(
+        run(of_lazy_follower([(1, large, At(9))])).await.sent,
+        [(10, 0), (11, 1)]
+    );
 
     let trace = run_for(beside_one_caller(), &waiting()).await;
     assert_eq!(trace.sent[2..], [(11, 1), (12, 2), (13, 3), (14, 4), (15, 5)]);
 
     let demand = Demand::default();
-    let steps = of_spare([(1, request(11, 1, 11), At(9)), (2, request(12, 0, 12), At(9))]);
+    let steps = of_lazy_follower([(1, request(11, 1, 11), At(9)), (2, request(12, 0, 12), At(9))]);
     let read = async {
         sleep(Duration::from_millis(3)).await;
         demand.release.notify_one();
