@@ -54,9 +54,10 @@ const QUICK_TURN: Duration = Duration::from_millis(10);
 /// Time after which a cell takes no further turn, unless `--rounds` names their number.
 const BUDGET: Duration = Duration::from_secs(3);
 
-/// Turns of the six loads that warm ZooKeeper up.
+/// Turns of the eight loads that warm ZooKeeper up. After half a minute on two cores, its compilers still take a third of
+/// its CPU time, and also slow the turns of the other systems.
 const ZOOKEEPER_WARM_UP: Turns = Turns {
-    rounds: 2,
+    rounds: 7,
     time: Duration::from_secs(2),
     warm_up: None,
     budget: Duration::MAX,

@@ -64,9 +64,24 @@ pub(super) fn zookeeper_warm_up(sizes: &Sizes) -> Row {
         puts,
     };
     let put = Work::Put(keys.clone());
+    let watch = Work::Watch {
+        watchers: sizes.watchers,
+        bytes: sizes.value,
+    };
+    // Java compiles only the paths that it has seen, so these are the loads of the rows.
+    let loads = [
+        Load::new(get, sizes.callers),
+        Load::new(put.clone(), sizes.callers),
+        Load::new(txn(2), sizes.contenders),
+        Load::new(txn(sizes.hundred), sizes.contenders),
+        Load::new(Work::Lock, sizes.contenders).over(sizes.contenders),
+        Load::new(watch, 1).over(1 + sizes.watchers),
+        Load::new(put.clone(), 1),
+        Load::new(put, sizes.callers),
+    ];
     let mut row = Row::new(Feature::Put, "warm-up").needs(Fixture::Keys(keys.clone()));
-    for work in [put.clone(), get, txn(2), txn(sizes.hundred), Work::Lock, put] {
-        row = row.load(&Load::new(work, sizes.contenders), &[], &[Peer::ZooKeeper]);
+    for load in loads {
+        row = row.load(&load, &[], &[Peer::ZooKeeper]);
     }
     row
 }

@@ -47,7 +47,7 @@ const MAX_PLACEMENTS: u32 = 30;
 /// Id of the subscription for answers.
 const ANSWERS: &str = "1";
 
-/// Number of the next connection of this process.
+/// Number of the next connection or reader of this process.
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
 /// Connection, closed on drop.
@@ -162,25 +162,38 @@ impl Client {
         Ok(())
     }
 
-    /// Reads the first `count` records, while nothing else reads on this connection.
+    /// Reads the first `count` records, while nothing else reads on the connections to the `servers`.
     ///
-    /// A reader is a consumer in the memory of one server. A `group` is a durable consumer with three replicas, which
-    /// acknowledges all records so far after each batch, and does not wait for the confirmation.
+    /// A reader is a consumer in the memory of one server. A `group` is a durable consumer with three replicas.
+    /// JetStream places a consumer at random, and reading at its server saves a hop.
     pub(in crate::bench) async fn consume(
         &self,
+        servers: &[Self],
         stream: &str,
         count: usize,
         group: Option<&str>,
     ) -> Result<()> {
-        let mut deliveries = self.deliveries.clone();
-        let mut last = deliveries.borrow_and_update().clone();
-        let first = last.records;
-        let name = group.map_or_else(|| format!("reader-{}-{first}", self.id), str::to_owned);
+        let name = match group {
+            Some(group) => group.to_owned(),
+            None => format!("reader-{}", NEXT_ID.fetch_add(1, Ordering::Relaxed)),
+        };
         let config = match group {
             Some(_) => json!({"durable_name": name, "ack_policy": "all", "max_ack_pending": 4 * BATCH}),
             None => json!({"name": name, "ack_policy": "none", "mem_storage": true, "num_replicas": 1}),
         };
-        self.create_consumer(stream, &name, config).await?;
+        let consumer = self.create_consumer(stream, &name, config).await?;
+        let server = servers
+            .get(leader_of(&consumer)?)
+            .context("the leader is unknown")?;
+        server.pull(stream, &name, count, group.is_some()).await
+    }
+
+    /// Takes `count` records from the consumer `name`. A group acknowledges all records so far after each batch, and does
+    /// not wait for the confirmation.
+    async fn pull(&self, stream: &str, name: &str, count: usize, is_group: bool) -> Result<()> {
+        let mut deliveries = self.deliveries.clone();
+        let mut last = deliveries.borrow_and_update().clone();
+        let first = last.records;
         let next = format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{name}");
         let began = Instant::now();
         let mut asked = 0;
@@ -205,7 +218,7 @@ impl Client {
                 asked = 0;
                 sleep(RETRY_PAUSE).await;
             }
-            if group.is_some() && received >= count.min(acknowledged + BATCH) {
+            if is_group && received >= count.min(acknowledged + BATCH) {
                 self.publish(&last.last_ack, "", &[]);
                 acknowledged = received;
             }
@@ -265,6 +278,12 @@ impl Client {
         self.connection
             .send(&[head(subject, reply_to, body).as_bytes(), body, b"\r\n"]);
     }
+}
+
+/// Index of the server that leads the stream or consumer which `info` describes.
+pub(super) fn leader_of(info: &Value) -> Result<usize> {
+    let leader = info.pointer("/cluster/leader").and_then(Value::as_str);
+    Ok(leader.context("there is no leader")?.parse()?)
 }
 
 fn head(subject: &str, reply_to: &str, body: &[u8]) -> String {

@@ -6,7 +6,7 @@ use std::{net::Ipv4Addr, path::Path, process::Command, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use rivven_node::harness::until;
-use serde_json::{Value, json};
+use serde_json::json;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
@@ -79,6 +79,15 @@ impl JetStream {
         Client::open(port, &self.tls).await
     }
 
+    /// Connects to each server, in the order of their names.
+    pub(in crate::bench) async fn clients(&self) -> Result<Vec<Client>> {
+        let mut clients = Vec::new();
+        for port in self.ports {
+            clients.push(Client::open(port, &self.tls).await?);
+        }
+        Ok(clients)
+    }
+
     async fn create_first_stream(&self) -> Result<()> {
         let client = Client::open(self.ports[0], &self.tls).await?;
         client.create_streams(&["first".to_owned()]).await
@@ -90,8 +99,7 @@ impl JetStream {
         let is_current =
             |index: u8| info.pointer(&format!("/cluster/replicas/{index}/current")) == Some(&json!(true));
         ensure!(is_current(0) && is_current(1), "a follower is behind: {info}");
-        let leader = info.pointer("/cluster/leader").and_then(Value::as_str);
-        let index: usize = leader.context("the stream has no leader")?.parse()?;
+        let index = client::leader_of(&info)?;
         self.ports.get(index).copied().context("the leader is unknown")
     }
 }

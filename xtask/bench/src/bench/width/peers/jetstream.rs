@@ -15,6 +15,8 @@ use crate::bench::{
 
 struct Connection {
     client: Client,
+    /// Further connections, one to each server, on which consumers are read.
+    readers: Vec<Client>,
     tasks: OwnedTasks,
 }
 
@@ -41,8 +43,13 @@ impl Servers for JetStream {
 
 async fn open(servers: &JetStream, topic: Option<&str>) -> Result<Arc<dyn Session>> {
     let client = servers.client(topic).await?;
+    let readers = servers.clients().await?;
     let tasks = OwnedTasks::current();
-    Ok(Arc::new(Connection { client, tasks }))
+    Ok(Arc::new(Connection {
+        client,
+        readers,
+        tasks,
+    }))
 }
 
 impl Session for Connection {
@@ -80,7 +87,9 @@ impl Connection {
             Request::Append { topic, value } => self.client.append(&topic, &value).await,
             Request::Produce { topic, count, value } => self.client.produce(&topic, &value, count).await,
             Request::Consume { topic, count, group } => {
-                self.client.consume(&topic, count, group.as_deref()).await
+                self.client
+                    .consume(&self.readers, &topic, count, group.as_deref())
+                    .await
             }
             Request::Create { .. }
             | Request::Put { .. }
