@@ -3,6 +3,7 @@
 mod batch_limit;
 mod batcher;
 mod json;
+mod queries;
 mod receipt;
 mod route;
 mod type_check;
@@ -17,8 +18,8 @@ use tokio::time::Instant;
 
 use self::{
     batcher::{Batcher, Proposal},
-    route::{Route, Use},
-    type_check::Half,
+    queries::{Index, Querier},
+    route::Route,
 };
 pub use self::{json::JsonHandle, receipt::Receipt, watch::Watch};
 use crate::{
@@ -26,9 +27,7 @@ use crate::{
     machine::{EncodedCommand, round_trip},
     pin::Shapes,
     state::{Messages, decode},
-    wire::{
-        Freshness, KEY_TIME, Key, Query, QueryBody, Read, Reading, Replied, check_name, check_size, key_of,
-    },
+    wire::{Freshness, KEY_TIME, Key, check_name, check_size, key_of},
 };
 
 /// Default timeout of a command or a query.
@@ -39,8 +38,8 @@ const MAX_TIMEOUT: Duration = Duration::from_hours(24);
 
 /// Access to the states of a cluster, from a [`Cluster`] or a [`Client`].
 pub trait StateAccess {
-    /// Returns a handle of the state `name`. Keep the handle and share its clones, because the commands of all clones
-    /// are batched together.
+    /// Returns a handle of the state `name`. Keep the handle and share its clones, because all clones batch their
+    /// commands and queries together.
     ///
     /// A client with a restricted certificate needs access to the keys under `rivven/states/NAME/`: read access for
     /// queries, and write access for commands. The first call of the handle checks that `M` has the types of the state.
@@ -74,6 +73,7 @@ impl StateAccess for Client {
 /// Handle of a state, from [`StateAccess::state`]. Cheap to clone. It does not keep a node running.
 pub struct Replicated<M> {
     batcher: Arc<Batcher>,
+    querier: Arc<Querier>,
     timeout: Duration,
     messages: PhantomData<fn() -> M>,
 }
@@ -82,6 +82,7 @@ impl<M> Clone for Replicated<M> {
     fn clone(&self) -> Self {
         Self {
             batcher: Arc::clone(&self.batcher),
+            querier: Arc::clone(&self.querier),
             ..*self
         }
     }
@@ -97,8 +98,9 @@ impl<M> fmt::Debug for Replicated<M> {
 
 impl<M: Messages> Replicated<M> {
     fn new(name: &str, requester: Requester) -> Result<Self, StateError> {
-        let route = Route::new(name, requester, Some(Shapes::of_messages::<M>()));
+        let route = Arc::new(Route::new(name, requester, Some(Shapes::of_messages::<M>())));
         Ok(Self {
+            querier: Arc::new(Querier::new(Arc::clone(&route))),
             batcher: Arc::new(Batcher::new(route)?),
             timeout: DEFAULT_TIMEOUT,
             messages: PhantomData,
@@ -185,24 +187,17 @@ impl<M: Messages> Replicated<M> {
         freshness: F,
         query: M::Query,
     ) -> impl Future<Output = Result<M::Reply, StateError>> + Send + use<M, F> {
-        let batcher = Arc::clone(&self.batcher);
+        let querier = Arc::clone(&self.querier);
         let timeout = self.timeout;
         let freshness = freshness.into();
         let query = self.encode_query(&query);
         async move {
-            let route = &batcher.route;
-            let query = query?;
             let deadline = Instant::now() + timeout;
-            let reply = match route.query_own(freshness, &query, deadline).await {
-                Some(replied) => Bytes::from(replied?.answer),
-                None => {
-                    let request = route.request(QueryBody { freshness, query });
-                    let usage = Use::Typed(Half::Queries);
-                    let call = Box::pin(route.call::<Query, _>(&request, usage, deadline, |_| ()));
-                    call.await.map_err(StateError::not_done)?.response
-                }
-            };
-            decode(&reply).map_err(|error| StateError::of_codec(&route.name, "the reply", error))
+            let reply = querier
+                .ask(freshness, query?, Index::Ignored, deadline)
+                .await?
+                .answer;
+            decode(&reply).map_err(|error| StateError::of_codec(querier.name(), "the reply", error))
         }
     }
 
@@ -216,29 +211,14 @@ impl<M: Messages> Replicated<M> {
         freshness: F,
         query: M::Query,
     ) -> impl Future<Output = Result<Receipt<M::Reply>, StateError>> + Send + use<M, F> {
-        let batcher = Arc::clone(&self.batcher);
+        let querier = Arc::clone(&self.querier);
         let timeout = self.timeout;
         let freshness = freshness.into();
         let query = self.encode_query(&query);
         async move {
-            let route = &batcher.route;
-            let query = query?;
             let deadline = Instant::now() + timeout;
-            if let Some(replied) = route.query_own(freshness, &query, deadline).await {
-                let Receipt { index, answer } = replied?;
-                return Receipt::of_reply(&route.name, index, &answer);
-            }
-            let request = route.request(Reading {
-                freshness,
-                query,
-                known: None,
-                may_wait: false,
-            });
-            let call = route.call::<Read, _>(&request, Use::Typed(Half::Queries), deadline, |_| ());
-            match Box::pin(call).await.map_err(StateError::not_done)?.response {
-                Replied::New { index, reply, .. } => Receipt::of_reply(&route.name, index, &reply),
-                Replied::Unchanged => Err(StateError::unavailable(&route.name, "the node has sent no reply")),
-            }
+            let Receipt { index, answer } = querier.ask(freshness, query?, Index::Needed, deadline).await?;
+            Receipt::of_reply(querier.name(), index, &answer)
         }
     }
 

@@ -26,6 +26,9 @@ pub(crate) const MAX_REPLY_BYTES: usize = 4 << 20;
 /// Maximum number of commands in one batch.
 pub(crate) const MAX_BATCH: usize = 1_024;
 
+/// Maximum number of queries in one call of [`QueryMany`].
+pub(crate) const MAX_SHARED_QUERIES: usize = 128;
+
 /// Time for which a state remembers the idempotency key of a command.
 pub(crate) const KEY_TIME: Duration = Duration::from_mins(5);
 
@@ -109,6 +112,13 @@ methods! {
     pub(crate) AskTime = 0x070e, "state.time", Control, 16 => 16, () => u64;
     /// Tells the next leader of the named state about the effects that have failed so far.
     pub(crate) PassEffects = 0x070f, "state.pass-effects", Client, 1 << 20 => 0, (String, Vec<FailedEffect>) => ();
+    /// Answers the quick ones among several queries. The caller sends each of the others in a call of its own.
+    pub(crate) QueryMany = 0x0710, "state.query-many", Client, 192 << 10 => REPLY,
+        Request<Queries> => Result<Replies, StateError>, Roles::ANY, {
+        // An empty query is one byte on the wire, and 32 in memory.
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> =
+            Request::reads(Cost::READ.expanding(33));
+    };
 }
 
 /// Effect that waits for a repeat.
@@ -226,6 +236,16 @@ pub(crate) struct QueryBody {
     pub(crate) freshness: Freshness,
     pub(crate) query: Bytes,
 }
+
+/// Body of [`QueryMany`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Queries {
+    pub(crate) freshness: Freshness,
+    pub(crate) queries: Vec<Bytes>,
+}
+
+/// For each of the first queries of [`QueryMany`], the index of the data and the reply, if the node has answered it.
+pub(crate) type Replies = Vec<Option<(u64, Bytes)>>;
 
 /// Batch of commands from one client handle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

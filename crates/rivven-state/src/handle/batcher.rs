@@ -123,7 +123,7 @@ fn latest_deadline(commands: &[Waiting]) -> Instant {
 }
 
 pub(super) struct Batcher {
-    pub(super) route: Route,
+    pub(super) route: Arc<Route>,
     id: [u8; 16],
     line: Mutex<Line>,
 }
@@ -149,7 +149,7 @@ impl Drop for Sending {
 }
 
 impl Batcher {
-    pub(super) fn new(route: Route) -> Result<Self, StateError> {
+    pub(super) fn new(route: Arc<Route>) -> Result<Self, StateError> {
         let id = random_bytes().map_err(|error| StateError::new(error.code(), &route.name, error))?;
         Ok(Self {
             route,

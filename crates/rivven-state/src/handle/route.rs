@@ -135,6 +135,23 @@ impl Route {
         }
     }
 
+    /// Whether this is the route of a client whose types of `half` have passed their check.
+    pub(super) fn is_checked_client(&self, half: Half) -> bool {
+        let has_passed = |types: &TypeCheck| types.question(half).is_none();
+        self.requester.node_id().is_none() && self.types.as_ref().is_some_and(has_passed)
+    }
+
+    /// Request for [`Self::attempt`], which only a replica with checked types accepts.
+    pub(super) fn checked_request<B>(&self, half: Half, body: B) -> Request<B> {
+        let mut request = self.request(body);
+        request.types = self
+            .types
+            .as_ref()
+            .map(|types| types.checked(half))
+            .unwrap_or_default();
+        request
+    }
+
     /// Asks the replica of this node, without a call. Returns `None` if the query needs [`Self::call`], which retries and
     /// finds other replicas.
     pub(super) async fn query_own(
@@ -142,13 +159,13 @@ impl Route {
         freshness: Freshness,
         query: &Bytes,
         deadline: Instant,
-    ) -> Option<Result<Receipt<Vec<u8>>, StateError>> {
+    ) -> Option<Result<Receipt<Bytes>, StateError>> {
         let replica = self.own_replica.as_ref()?.upgrade();
         let replica = replica.filter(|replica| replica.is_running())?;
         match replica.query_own(freshness, query, deadline).await {
             Ok((index, reply)) => Some(Ok(Receipt {
                 index,
-                answer: reply.bytes,
+                answer: reply.bytes.into(),
             })),
             Err(error) if error.is_transient() && Instant::now() + MIN_RELAY < deadline => None,
             Err(error) => Some(Err(error.not_done())),

@@ -25,8 +25,8 @@ use crate::{
     replica::Replica,
     wire::{
         Answered, AskAcknowledged, AskOrigin, AskReport, AskTime, Batch, Commands, Describe, FetchAnswers,
-        GroupId, Image, MayJoin, PassEffects, Propose, ProposeJson, Proposed, Query, QueryJson, Read,
-        Request, SendImage, Submission, Submit, Submitted,
+        GroupId, Image, MayJoin, PassEffects, Propose, ProposeJson, Proposed, Queries, Query, QueryJson,
+        QueryMany, Read, Replies, Request, SendImage, Submission, Submit, Submitted,
     },
 };
 
@@ -141,6 +141,7 @@ fn register_queries(router: &Router, host: &Weak<Replicas>) {
         });
         served.await
     });
+    serve_until_stop::<QueryMany, _>(router, host, AtStop::Reject, query_many);
     serve_until_stop::<Read, _>(router, host, AtStop::Reject, |host, caller, request| async move {
         let client = caller.rights.sender().filter(|_| request.body.may_wait);
         let hold = |client: &Arc<Principal>| {
@@ -171,6 +172,31 @@ fn register_queries(router: &Router, host: &Weak<Replicas>) {
         });
         served.await
     });
+}
+
+/// Handles [`QueryMany`] on the replica of this node. The caller repeats unanswered queries alone, and only those calls are
+/// relayed.
+async fn query_many(
+    host: Arc<Replicas>,
+    caller: Caller,
+    request: Request<Queries>,
+) -> Result<Replies, StateError> {
+    let replica = host.find(&request.name)?;
+    replica.check_caller_types(&request.types)?;
+    let Queries { freshness, queries } = request.body;
+    let queries = replica.quick_ones(queries);
+    let count = queries.iter().flatten().count();
+    // Each query counts against the client's quota. The call itself has counted as one.
+    let admission = host.node.router.admission();
+    if count == 0
+        || admission
+            .pace(&caller.rights, count - 1, caller.deadline)
+            .await
+            .is_err()
+    {
+        return Ok(Vec::new());
+    }
+    replica.query_many(freshness, queries, caller.deadline).await
 }
 
 async fn route<M, B, R>(host: &Replicas, routed: Routed<B, R>, here: Here<B, R>) -> Result<R, StateError>

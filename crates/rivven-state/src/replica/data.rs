@@ -7,7 +7,6 @@ use std::{
     sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, Weak},
 };
 
-use bytes::Bytes;
 use rivven_cluster::{NodeId, raft::internal::SnapshotRate, transport::Offered};
 use rivven_types::internal::lock;
 use tokio::{
@@ -164,7 +163,7 @@ pub(crate) struct Replica {
     pub(super) outvoted: watch::Sender<Outvoted>,
     pub(super) expected: Mutex<Option<ExpectedImage>>,
     pub(super) readers: Readers,
-    quick: QuickKinds,
+    pub(super) quick: QuickKinds,
     /// Notified when a caller waits for commands to be applied. A follower that is gathering commands into a larger
     /// batch then applies them at once.
     pub(super) demand: Notify,
@@ -234,23 +233,15 @@ impl Replica {
         self.local.blocking(write).await
     }
 
-    /// Starts `query`, and returns a receiver for its result. Returns `None` if too many queries wait.
+    /// Runs `query`. Blocks.
     ///
-    /// The receiver gets `None` if the data is not open, or has not reached the index `lowest`. The latter can happen
-    /// when a failure has reset the data to its last sync.
-    pub(super) fn ask(
-        self: &Arc<Self>,
-        query: Bytes,
-        lowest: u64,
-        hashing: Hashing,
-    ) -> Option<oneshot::Receiver<Option<QueryOutcome>>> {
-        let this = Arc::clone(self);
-        self.readers.run(&self.local.node.tasks, move || {
-            let data = this.data.read().unwrap_or_else(PoisonError::into_inner);
-            let (index, queried) = this.begin_query(data, &query, lowest, hashing)?;
-            let reply = queried.and_then(Queried::finish);
-            Some(QueryOutcome { index, reply })
-        })
+    /// Returns `None` if the data is not open, or has not reached the index `lowest`. The latter can happen when a failure
+    /// has reset the data to its last sync.
+    pub(super) fn ask(&self, query: &[u8], lowest: u64, hashing: Hashing) -> Option<QueryOutcome> {
+        let data = self.data.read().unwrap_or_else(PoisonError::into_inner);
+        let (index, queried) = self.begin_query(data, query, lowest, hashing)?;
+        let reply = queried.and_then(Queried::finish);
+        Some(QueryOutcome { index, reply })
     }
 
     /// Runs `query` on this thread, if its kind is [quick](super::quick) and the data is free. Returns `None` if the query

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     error::StateError,
     machine::{Hashing, Reply},
-    wire::{Freshness, MAX_REPLY_BYTES, MAX_WAIT, Reading, Replied},
+    wire::{Freshness, MAX_REPLY_BYTES, MAX_SHARED_QUERIES, MAX_WAIT, Reading, Replied, Replies},
 };
 
 /// If a query has had no reply for this long, and queries are still waiting for a thread, the replica starts an extra
@@ -35,6 +35,9 @@ const WATCH_SLOW_QUERY: Duration = Duration::from_millis(1);
 
 /// A watch stops waiting this long before its deadline, so that its last query has time to finish.
 const WATCH_MARGIN: Duration = Duration::from_secs(1);
+
+/// Size of the replies at which a shared call answers no further query.
+const ENOUGH_REPLY_BYTES: usize = 256 << 10;
 
 impl Replica {
     /// Answers a query. Returns the reply, and the index of the last command that the queried data includes.
@@ -63,6 +66,41 @@ impl Replica {
             Some(outcome) => self.checked_reply(outcome),
             None => Box::pin(self.query_from(lowest, query.clone(), Hashing::Off, deadline)).await,
         }
+    }
+
+    /// The first `queries` of a shared call, with `None` for each that may be slow and would hold up the others.
+    pub(crate) fn quick_ones(&self, queries: Vec<Bytes>) -> Vec<Option<Bytes>> {
+        let first = queries.into_iter().take(MAX_SHARED_QUERIES);
+        first
+            .map(|query| self.quick.includes(&query).then_some(query))
+            .collect()
+    }
+
+    /// Answers `queries` with one check of their freshness and one change of threads. One that fails gets no reply.
+    pub(crate) async fn query_many(
+        self: &Arc<Self>,
+        freshness: Freshness,
+        queries: Vec<Option<Bytes>>,
+        deadline: Instant,
+    ) -> Result<Replies, StateError> {
+        let lowest = self.await_fresh(freshness, deadline).await?;
+        let answer_all = move |replica: &Self| {
+            let mut replies = Replies::with_capacity(queries.len());
+            let mut bytes = 0;
+            for query in queries {
+                // An earlier query of this call may have shown that the kind is slow.
+                let query = query.filter(|query| replica.quick.includes(query));
+                let outcome = query.and_then(|query| replica.ask(&query, lowest, Hashing::Off));
+                let replied = outcome.and_then(|outcome| replica.checked_reply(outcome).ok());
+                bytes += replied.as_ref().map_or(0, |(_, reply)| reply.bytes.len());
+                replies.push(replied.map(|(index, reply)| (index, Bytes::from(reply.bytes))));
+                if bytes >= ENOUGH_REPLY_BYTES {
+                    break;
+                }
+            }
+            replies
+        };
+        self.on_query_thread(deadline, answer_all).await
     }
 
     /// Waits until the reply to a query differs from the reply that the caller already has, and returns the new reply.
@@ -127,19 +165,30 @@ impl Replica {
         hashing: Hashing,
         deadline: Instant,
     ) -> Result<(u64, Reply), StateError> {
+        let ask = move |replica: &Self| replica.ask(&query, lowest, hashing);
+        let outcome = self.on_query_thread(deadline, ask).await?;
+        self.checked_reply(outcome.ok_or_else(|| self.unavailable("this replica loads its data"))?)
+    }
+
+    /// Runs `work` on one of the threads that answer queries.
+    async fn on_query_thread<T: Send + 'static>(
+        self: &Arc<Self>,
+        deadline: Instant,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Result<T, StateError> {
         let name = &self.local.name;
+        let tasks = &self.local.node.tasks;
         let crowded = || format!("the fixed limit of {MAX_WAITING} queries waits; back off and repeat");
-        let asked = self.ask(query, lowest, hashing);
+        let this = Arc::clone(self);
+        let asked = self.readers.run(tasks, move || work(&this));
         let mut asked = pin!(asked.ok_or_else(|| StateError::new(codes::OVERLOADED, name, crowded()))?);
         let mut answer = timeout_at(deadline.min(Instant::now() + HURRY_AFTER), &mut asked).await;
         if answer.is_err() {
-            self.readers.hurry(&self.local.node.tasks);
+            self.readers.hurry(tasks);
             answer = timeout_at(deadline, asked).await;
         }
-        let answer =
-            answer.map_err(|_| self.unavailable("the program's methods have not returned in time"))?;
-        let outcome = answer.ok().flatten();
-        self.checked_reply(outcome.ok_or_else(|| self.unavailable("this replica loads its data"))?)
+        let answer = answer.ok().and_then(Result::ok);
+        answer.ok_or_else(|| self.unavailable("the program's methods have not returned in time"))
     }
 
     fn checked_reply(&self, QueryOutcome { index, reply }: QueryOutcome) -> Result<(u64, Reply), StateError> {

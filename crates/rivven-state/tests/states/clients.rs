@@ -2,11 +2,19 @@
 
 use std::{
     collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::SeqCst},
+    },
     time::{Duration, SystemTime},
 };
 
 use cluster_rig::Rig;
-use futures_util::{StreamExt as _, future::select_all, stream::FuturesUnordered};
+use futures_util::{
+    StreamExt as _,
+    future::{join_all, select_all},
+    stream::FuturesUnordered,
+};
 use rivven_cluster::{Client, Cluster, Outcome};
 use rivven_state::{Context, JsonHandle, Replicated, StateCheck, prelude::*};
 use serde::{Deserialize, Serialize};
@@ -252,4 +260,60 @@ async fn a_handle_refuses_commands_beyond_its_memory_and_takes_them_again_later(
     };
     timeout(LIMIT, is_taken).await.unwrap();
     notebook.node.shutdown().await;
+}
+
+/// Replies with twice the number, and panics at 0. The variant is the kind of a query.
+#[derive(Serialize, Deserialize)]
+struct Doubles(u8);
+
+impl State for Doubles {
+    type Command = ();
+    type Answer = ();
+    type Query = Option<u32>;
+    type Reply = u32;
+
+    fn apply(&mut self, (): ()) {}
+
+    fn query(&self, number: Option<u32>) -> u32 {
+        assert_ne!(number, Some(0), "bad query");
+        2 * number.unwrap_or(0)
+    }
+}
+
+#[tokio::test]
+async fn queries_that_begin_together_share_a_call_and_one_that_fails_does_so_alone() {
+    let rig = Rig::new(1);
+    let program = |config| Cluster::builder(config).state("doubles", Doubles(0)).start();
+    let node = rig.start_all_with(program).await.remove(0);
+    let client = rig.client().await;
+    let doubles = client.state::<Doubles>("doubles").unwrap().with_timeout(LIMIT);
+    let index = doubles.propose(()).await.unwrap().index;
+    let calls = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&calls);
+    node.router().check_callers(move |_, method| {
+        counted.fetch_add(usize::from(method.starts_with("state.")), SeqCst);
+        None
+    });
+    // Queries share calls only once their kind has proved quick.
+    let until_shared = async {
+        loop {
+            calls.store(0, SeqCst);
+            let ask = |number| doubles.query_with_index(Linearizable, Some(number));
+            for (number, replied) in (1..).zip(join_all((1..=20).map(ask)).await) {
+                let receipt = replied.unwrap();
+                assert_eq!((receipt.index, receipt.answer), (index, 2 * number));
+            }
+            if calls.load(SeqCst) <= 5 {
+                break;
+            }
+        }
+    };
+    timeout(LIMIT, until_shared).await.unwrap();
+
+    let mixed = [Some(1), Some(2), Some(0), None, Some(3)].map(|query| doubles.query(Local, query));
+    let replies = join_all(mixed).await.into_iter();
+    let replies = replies.map(|replied| replied.map_err(|error| error.code().to_owned()));
+    let failed = Err("query-failed".to_owned());
+    assert_eq!(Vec::from_iter(replies), [Ok(2), Ok(4), failed, Ok(0), Ok(6)]);
+    node.shutdown().await;
 }

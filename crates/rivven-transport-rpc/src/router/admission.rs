@@ -259,6 +259,20 @@ impl Admission {
         Ok((head, call.keep(answer)))
     }
 
+    /// Waits until the quota of the sender with `rights` admits further `requests`, which share a call that was admitted.
+    ///
+    /// # Errors
+    /// `request-quota` if that would take until `deadline`.
+    #[doc(hidden)]
+    pub async fn pace(&self, rights: &Rights, requests: usize, deadline: Instant) -> Result<(), Rejection> {
+        match rights.sender().zip(self.rate_of(Quota::Requests)) {
+            Some((sender, rate)) if requests > 0 => {
+                self.wait_for_turn(&sender.name, requests, rate, deadline).await
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// Waits until the client's quota admits a call to a service, and until the memory to build the answer is reserved.
     async fn begin(
         &self,
@@ -273,7 +287,8 @@ impl Admission {
             (Some(sender), Some(Quota::Requests)) => {
                 charged_rate = self.rate_of(Quota::Requests);
                 if let Some(per_second) = charged_rate {
-                    self.wait_for_turn(&sender.name, request_len, per_second, deadline)
+                    let requests = 1 + request_len / SMALL_BYTES;
+                    self.wait_for_turn(&sender.name, requests, per_second, deadline)
                         .await?;
                 }
             }
@@ -292,11 +307,10 @@ impl Admission {
     async fn wait_for_turn(
         &self,
         client: &str,
-        request_len: usize,
+        requests: usize,
         per_second: u64,
         deadline: Instant,
     ) -> Result<(), Rejection> {
-        let requests = 1 + request_len / SMALL_BYTES;
         let longest_wait = before(deadline).saturating_duration_since(Instant::now());
         let Some(wait) = self
             .0
