@@ -50,7 +50,7 @@ const MAX_PAYLOAD_ENTRIES: u64 = 2_048;
 
 /// Delays between attempts to reach a peer. Short, so that a peer that returns is used soon; the transport itself
 /// backs off between connection attempts.
-const BACKOFF: &str = "50ms 100ms ..200ms";
+const BACKOFF: &str = "10ms 20ms ..200ms";
 
 /// Settings of the consensus core.
 pub(crate) struct CoreConfig {

@@ -20,7 +20,7 @@ use rustls::{
     server::ParsedCertificate,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{
     config::{SERVER_NAME, client_config},
@@ -102,17 +102,34 @@ async fn call_at(
     let pinned = Arc::new(PinnedAuthority::new(*authority));
     let endpoint = endpoint(remote, &pinned).map_err(JoinCallError::Unreachable)?;
     let deadline = deadline.min(Instant::now() + JOIN_CALL_TIMEOUT);
-    let answered = match connect(&endpoint, remote, &pinned, until.min(deadline)).await {
+    match connect(&endpoint, remote, &pinned, until.min(deadline)).await {
         Ok(connection) => {
             let answer = timeout_at(deadline, exchange(&connection, method, body)).await;
-            connection.close(VarInt::from_u32(crate::close::DONE), b"done");
+            close(&connection).await;
             answer.unwrap_or_else(|_| Err(JoinCallError::Interrupted("no answer in time".into())))
         }
-        Err(error) => Err(error),
+        Err(error) => {
+            // Sends the close frame, so the member need not wait for a timeout.
+            let _ = timeout(CLOSE_TIME, endpoint.wait_idle()).await;
+            Err(error)
+        }
+    }
+}
+
+/// Sends the close frame once, so the member need not wait for a timeout.
+///
+/// quinn reports only the end of the time in which it repeats the frame, which takes longer than the whole call.
+async fn close(connection: &Connection) {
+    let sent = || connection.stats().udp_tx.datagrams;
+    let before = sent();
+    let was_open = connection.close_reason().is_none();
+    connection.close(VarInt::from_u32(crate::close::DONE), b"done");
+    let leaving = async {
+        while was_open && sent() == before {
+            sleep(Duration::from_millis(1)).await;
+        }
     };
-    // Sends the close frame, so the member need not wait for a timeout.
-    let _ = timeout(CLOSE_TIME, endpoint.wait_idle()).await;
-    answered
+    let _ = timeout(CLOSE_TIME, leaving).await;
 }
 
 /// Creates an endpoint with its own socket for one call.
