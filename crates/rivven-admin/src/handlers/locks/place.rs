@@ -13,7 +13,7 @@ use std::future::pending;
 use bytes::Bytes;
 use rivven_cluster::{
     Consistency, Kv, KvEntry, KvTxn, WriteError,
-    keys::{CompareTarget, Comparison, KvCompare, KvOp, KvOpResult, LeaseId, Lifetime},
+    keys::{CompareTarget, Comparison, KeyRange, KvCompare, KvOp, KvOpResult, LeaseId, Lifetime},
     transport::FairPermit,
 };
 use rivven_cluster_client::kv::{HolderLimit, Predecessor, QueueKeys, Turn};
@@ -41,6 +41,8 @@ struct Joined {
     /// Creation revision.
     token: u64,
     value: Bytes,
+    /// Whether the key was created in an empty queue.
+    is_first: bool,
 }
 
 /// Result of waiting.
@@ -58,6 +60,9 @@ impl Place {
     /// Joins the queue and waits. Returns the fencing token, or `None` if the caller stays and still waits.
     pub(super) async fn take(&self, value: Bytes) -> Result<Option<u64>, ApiError> {
         let joined = self.join(value).await?;
+        if joined.is_first && self.limit == HolderLimit::EXCLUSIVE {
+            return Ok(Some(joined.token));
+        }
         match self.wait(&joined).await.map_err(may_be_queued)? {
             WaitOutcome::Holding => Ok(Some(joined.token)),
             WaitOutcome::Waiting => Ok(None),
@@ -77,15 +82,28 @@ impl Place {
             value: value.clone(),
             lifetime: Lifetime::Lease(self.lease),
         };
+        let of_others = KvOp::Range {
+            range: KeyRange::prefix(self.queue.prefix()),
+            limit: 1,
+        };
         let txn = KvTxn::new()
             .when(KvCompare::absent(&self.key))
             .then(of_lease)
+            .then(of_others)
             .then(put)
             .otherwise(KvOp::get(&self.key));
         let done = self.kv.txn(txn).await?;
         let Some(earlier) = first_entry(&done.results) else {
+            let is_first = matches!(
+                done.results.get(1),
+                Some(KvOpResult::Range { entries, more: false }) if entries.is_empty()
+            );
             let token = done.revision;
-            return Ok(Joined { token, value });
+            return Ok(Joined {
+                token,
+                value,
+                is_first,
+            });
         };
         if done.succeeded {
             // The caller could wait for itself for ever.
@@ -93,11 +111,20 @@ impl Place {
             return Err(left.map_or_else(|error| may_be_queued(error.into()), |_| other_limit()));
         }
         let token = earlier.create_revision;
+        let is_first = false;
         if value.is_empty() || value == earlier.value {
             let value = earlier.value.clone();
-            return Ok(Joined { token, value });
+            return Ok(Joined {
+                token,
+                value,
+                is_first,
+            });
         }
-        let joined = Joined { token, value };
+        let joined = Joined {
+            token,
+            value,
+            is_first,
+        };
         match self.rewrite(&joined).await? {
             true => Ok(joined),
             false => Err(lost()),
@@ -174,12 +201,12 @@ impl Place {
     }
 }
 
-/// First entry that a transaction has read.
+/// Entry that the first operation of a transaction has read.
 fn first_entry(results: &[KvOpResult]) -> Option<&KvEntry> {
-    results.iter().find_map(|result| match result {
+    match results.first()? {
         KvOpResult::Range { entries, .. } => entries.first().map(|(_, entry)| entry),
         _ => None,
-    })
+    }
 }
 
 /// Failure after the key was created, which a status that means "not done" would hide.
