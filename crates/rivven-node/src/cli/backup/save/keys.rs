@@ -12,6 +12,7 @@ use rivven_cluster::{
     offline::{self, Signer},
 };
 use rivven_types::codes;
+use tokio::task::JoinSet;
 
 use super::args::{KeysArgs, STANDARD_OUTPUT};
 use crate::{
@@ -63,9 +64,15 @@ pub(super) async fn receive(
     mut write: impl FnMut(&[u8]) -> Result<(), Failure>,
 ) -> Result<u32, Failure> {
     let mut checksum = 0;
-    while let Some(bytes) = stream.next().await? {
-        checksum = crc32c::crc32c_append(checksum, &bytes);
-        write(&bytes)?;
+    let mut next = stream.next().await?;
+    while let Some(bytes) = next {
+        // The request for the next bytes leaves first, so they arrive while these are written.
+        let receiving = async { stream.next().await.map_err(Failure::from) };
+        let writing = async {
+            checksum = crc32c::crc32c_append(checksum, &bytes);
+            write(&bytes)
+        };
+        next = futures_util::future::try_join(receiving, writing).await?.0;
     }
     if format!("{checksum:08x}") != stream.checksum {
         let cause = "the backup has changed on its way from the node";
@@ -118,8 +125,14 @@ async fn save_to_file(file: &Path, source: &mut Source<'_>, out: &mut Output) ->
     source
         .copy(|bytes| partial.as_file().write_all(bytes).map_err(failed))
         .await?;
-    partial.as_file().sync_all().map_err(failed)?;
-    let report = offline::verify_backup(partial.path(), Signer::Any)?;
+    let written = partial.as_file().try_clone().map_err(failed)?;
+    let mut syncing = JoinSet::new();
+    syncing.spawn_blocking(move || written.sync_all());
+    let report = offline::verify_backup(partial.path(), Signer::Any);
+    for synced in syncing.join_all().await {
+        synced.map_err(failed)?;
+    }
+    let report = report?;
     require_free_name(file, source.args)?;
     finish(partial, file)?;
     source.note(file, &BackupRun::of_keys(&report)).await;
