@@ -401,6 +401,8 @@ async fn in_group(
                 if ends.is_empty() {
                     break Ok(());
                 }
+                // No record will show the end of an empty partition.
+                ends.retain(|_, end| *end > 0);
             }
             event = consumer.next(printer.left().min(GROUP_BATCH)) => match event {
                 Ok(Event::Records(batch)) => {
