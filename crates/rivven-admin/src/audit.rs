@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use hyper::{Method, Request};
+use hyper::{Method, Request, Uri};
 use rivven_cluster::{
     Cluster,
     access::{AuditEntry, AuditLog, AuditOutcome},
@@ -14,13 +14,45 @@ use serde_json::Value;
 use crate::{
     access::{check::certified, permission::Permission},
     error::Answer,
-    handlers::{Record, operation::Route},
+    handlers::{Record, operation::Route, snapshot::Snapshot},
     query::decode_text,
     routing::routes::routes,
 };
 
 /// Action for a request that has no name of its own, so that none is missing in the log.
 const OTHER: &str = "request";
+
+/// Request and its sender, from which an entry can be made.
+pub(crate) struct Asked {
+    method: Method,
+    uri: Uri,
+    /// Rights of the certificate.
+    holder: Rights,
+    address: Option<SocketAddr>,
+    who: Option<String>,
+}
+
+impl Asked {
+    /// `who` is the name of the sender.
+    pub(crate) fn of<B>(request: &Request<B>, who: Option<String>) -> Self {
+        Self {
+            method: request.method().clone(),
+            uri: request.uri().clone(),
+            holder: certified(request).map_or(Rights::MEMBER, Rights::of),
+            address: request.extensions().get().copied(),
+            who,
+        }
+    }
+
+    /// Whether the request changes nothing and reads no backup, so that it needs an entry only if it [`is_denied`].
+    pub(crate) fn is_plain_read(&self) -> bool {
+        matches!(self.method, Method::GET | Method::HEAD) && self.uri.path() != Snapshot::ROUTE.path
+    }
+}
+
+pub(crate) fn is_denied(answer: &Answer) -> bool {
+    is_offence(&outcome(answer))
+}
 
 /// Request that is recorded, with what is known about it before its answer. If its caller leaves before that, it may
 /// still take effect, so it is recorded when it is dropped.
@@ -35,22 +67,22 @@ pub(crate) struct Audited {
 }
 
 impl Audited {
-    /// Action of a request by the sender `who`; `None` if it concerns no data.
-    pub(crate) fn of<B>(request: &Request<B>, who: Option<String>, log: AuditLog) -> Option<Self> {
-        let query = request.uri().query().filter(|query| !query.is_empty());
-        let (action, object) = action(request.method(), request.uri().path())?;
+    /// Begins the entry of a request; `None` if it concerns no data.
+    pub(crate) fn of(asked: &Asked, log: AuditLog) -> Option<Self> {
+        let query = asked.uri.query().filter(|query| !query.is_empty());
+        let (action, object) = action(&asked.method, asked.uri.path())?;
         let outcome = AuditOutcome::Unknown("caller-left".to_owned());
-        let holder = certified(request).map_or(Rights::MEMBER, Rights::of);
-        let mut entry = AuditEntry::of_caller(&holder, action, object, outcome);
+        let mut entry = AuditEntry::of_caller(&asked.holder, action, object, outcome);
         entry.parameters = query.map(str::to_owned);
         // An operator with a certificate is known already, with an address.
-        let address = request.extensions().get::<SocketAddr>().map(ToString::to_string);
-        entry.from = entry.from.or(address);
-        entry.who = who.or(entry.who);
+        entry.from = entry
+            .from
+            .or_else(|| asked.address.map(|address| address.to_string()));
+        entry.who = asked.who.clone().or(entry.who);
         Some(Self {
             log,
             entry: Some(entry),
-            only_reads: is_plan(query) || is_read(request.method(), action),
+            only_reads: is_plan(query) || is_read(&asked.method, action),
             record: None,
         })
     }
@@ -166,7 +198,7 @@ fn action(method: &Method, path: &str) -> Option<(&'static str, String)> {
         return None;
     }
     // A name may be missing, so `/v1/kv` also fits `/v1/kv/{*key}`.
-    let candidates = || routes().filter(|route| path.starts_with(route.stem));
+    let candidates = || routes().filter(|route| route.may_match(path));
     let exact = candidates().filter(|route| route.path == path);
     let named = exact
         .chain(candidates())
@@ -230,7 +262,7 @@ mod tests {
 
     #[test]
     fn the_path_of_a_key_is_parsed_only_for_the_routes_of_keys() {
-        let candidates = routes().filter(|route| "/v1/kv/a".starts_with(route.stem));
+        let candidates = routes().filter(|route| route.may_match("/v1/kv/a"));
         let paths = std::collections::BTreeSet::from_iter(candidates.map(|route| route.path));
         assert_eq!(Vec::from_iter(paths), ["/", "/v1/kv", "/v1/kv/{*key}"]);
     }

@@ -70,7 +70,7 @@ pub(crate) fn declared_permission(method: &Method, path: &str) -> Option<Permiss
 
 /// Route of `method` at `path`, and the argument in the path.
 fn route_of<'a>(method: &str, path: &'a str) -> Option<(&'static Route, &'a str)> {
-    let mut candidates = routes().filter(|route| route.method == method);
+    let mut candidates = routes().filter(|route| route.may_match(path) && route.method == method);
     candidates.find_map(|route| Some((route, route.argument(path)?)))
 }
 

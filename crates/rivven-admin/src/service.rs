@@ -7,13 +7,13 @@ use std::{
     future::Future,
     io,
     path::PathBuf,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
 
-use bytes::Bytes;
+use bytes::{BufMut as _, Bytes, BytesMut};
 use futures_util::{StreamExt as _, future::BoxFuture, stream};
 use http_body_util::{
     BodyExt as _, BodyStream, LengthLimitError, Limited, StreamBody, combinators::UnsyncBoxBody,
@@ -40,7 +40,7 @@ use crate::{
         permission::Permission,
         proof, site_check,
     },
-    audit::Audited,
+    audit::{self, Asked, Audited},
     conditions::{self, Conditions, Revisions},
     error::{Answer, ApiError, Body, EVENT_STREAM, JSON, has_type, without_body},
     handlers::{Api, Call, listing, snapshot::MAX_BACKUPS, watch},
@@ -242,8 +242,14 @@ where
     await_new_token(&head.headers, find).await;
     let request = Request::from_parts(head, body);
     let sender = api.access.identify(&request, find);
-    let mut audited = Audited::of(&request, name_of(&sender), api.cluster.audit());
+    let asked = Asked::of(&request, name_of(&sender));
+    let begin_entry = || Audited::of(&asked, api.cluster.audit());
+    let is_plain_read = asked.is_plain_read();
+    let mut audited = if is_plain_read { None } else { begin_entry() };
     let answer = answer_unrecorded(api, (request, sender), audited.as_mut()).await;
+    if is_plain_read && audit::is_denied(&answer) {
+        audited = begin_entry();
+    }
     if let Some(audited) = audited {
         audited.answered(&answer);
     }
@@ -455,9 +461,20 @@ where
     B: HttpBody,
     B::Error: Into<BoxError>,
 {
-    let body = Limited::new(body, MAX_BODY_BYTES).collect();
-    match tokio::time::timeout(BODY_TIMEOUT, body).await {
-        Ok(Ok(body)) => Ok(body.to_bytes()),
+    let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    let reading = async move {
+        let mut body = pin!(Limited::new(body, MAX_BODY_BYTES));
+        let mut bytes = BytesMut::with_capacity(announced.min(MAX_BODY_BYTES));
+        // Each frame is dropped at once, so that the connection reads the next one into the same buffer.
+        while let Some(frame) = body.frame().await {
+            if let Ok(data) = frame?.into_data() {
+                bytes.put(data);
+            }
+        }
+        Ok::<_, BoxError>(bytes.freeze())
+    };
+    match tokio::time::timeout(BODY_TIMEOUT, reading).await {
+        Ok(Ok(body)) => Ok(body),
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(ApiError::too_large(MAX_BODY_BYTES)),
         Ok(Err(error)) => Err(ApiError::new(
             codes::BODY_NOT_READ,

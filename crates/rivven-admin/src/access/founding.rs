@@ -3,9 +3,10 @@
 //! A *founding* is the creation of a cluster, and has a unique id. In a response, the header holds the founding id of
 //! the answering node. In a request, the header holds the founding id that the caller expects.
 
+use data_encoding::HEXLOWER;
 use hyper::{HeaderMap, Response, header::HeaderValue};
 use rivven_cluster::Cluster;
-use rivven_types::{ErrorClass, codes};
+use rivven_types::{ErrorClass, InstanceId, codes};
 
 use crate::error::{ApiError, Body};
 
@@ -17,10 +18,20 @@ const HEADER: &str = "rivven-founding";
 /// Adds the header `Rivven-Founding` to `response`, unless the node belongs to no cluster yet.
 pub(crate) fn named(cluster: &Cluster, mut response: Response<Body>) -> Response<Body> {
     let own = cluster.foundings().into_iter().next();
-    if let Some(own) = own.and_then(|id| HeaderValue::try_from(id.to_string()).ok()) {
+    if let Some(own) = own.and_then(|id| HeaderValue::try_from(text_of(id)).ok()) {
         response.headers_mut().insert(HEADER, own);
     }
     response
+}
+
+/// Same as `id.to_string()`, which formats each byte separately.
+fn text_of(id: InstanceId) -> String {
+    let mut text = String::with_capacity(36);
+    HEXLOWER.encode_append(&id.to_bytes(), &mut text);
+    for at in [8, 13, 18, 23] {
+        text.insert(at, '-');
+    }
+    text
 }
 
 /// Checks that this node belongs to the cluster that the caller expects.
@@ -51,4 +62,15 @@ pub(crate) fn check(cluster: &Cluster, headers: &HeaderMap) -> Result<(), ApiErr
         });
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_header_shows_an_id_as_everything_else_does() {
+        let id = InstanceId::from_bytes(*b"\x00\x01\xab\xff456789abcdef");
+        assert_eq!(text_of(id), id.to_string());
+    }
 }

@@ -234,10 +234,17 @@ impl Route {
         self.etag == Some(EntityTag::Revision) && self.method != "GET"
     }
 
+    /// Whether `path` begins with [`Self::stem`]. One byte rules out most routes.
+    pub(crate) fn may_match(&self, path: &str) -> bool {
+        let stem = self.stem.as_bytes();
+        let begin = path.as_bytes().get(..stem.len());
+        begin.is_some_and(|begin| begin.last() == stem.last() && begin == stem)
+    }
+
     /// Text of `path` in place of the parameter, or the empty text if the route has none. `None` if `path` does not
     /// match.
     pub(crate) fn argument<'a>(&self, path: &'a str) -> Option<&'a str> {
-        if !path.starts_with(self.stem) {
+        if !self.may_match(path) {
             return None;
         }
         let argument = self.unparsed_argument(path)?;
