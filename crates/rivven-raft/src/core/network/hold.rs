@@ -4,12 +4,11 @@
 //!
 //! - A *commit notice* is a request without entries. It waits for [`COMMIT_HOLD`], because under load entries follow
 //!   at once, and carry the commit index.
-//! - A follower is *lazy* if its latest entries were committed before it answered: the quorum did not need it. A
-//!   lazy follower gets entries once in [`LAZY_INTERVAL`]. So entries after a pause leave at once, and it catches up that often.
+//! - A follower is *lazy* if its latest entries were committed before it answered: the quorum did not need it. It gets
+//!   entries once in [`LAZY_INTERVAL`]. So entries after a pause leave at once.
 //!
-//! A lazy follower stands in as soon as the quorum is slow: entries leave if they stay uncommitted for twice the time that its
-//! latest answer took. If it then answers before the commit, it is no longer lazy, and the slower follower becomes
-//! lazy.
+//! A lazy follower stands in as soon as the quorum is slow: entries leave if they stay uncommitted for twice the time
+//! that its latest answer took. If it then answers before the commit, the slower follower becomes the lazy one.
 
 use std::{collections::VecDeque, time::Duration};
 
