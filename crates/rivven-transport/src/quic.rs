@@ -17,7 +17,7 @@
 //! | `carrier`, `dial::carriers`, `dial::over_tcp`, `accept::over_tcp` | use the streams of [`crate::tcp`] in place of QUIC, for clients |
 //! | `accept::for_http` | authenticates the connections of the HTTP API |
 //! | `join_client`, `join_server`, `join_attempts` | the single call of a node without a certificate |
-//! | `callers_runtime`, `standby`, `socket`, `runtime` | threads that run the tasks of quinn |
+//! | `callers_runtime`, `standby`, `socket`, `registered`, `runtime` | threads that run the tasks of quinn |
 
 mod accept;
 mod addresses;
@@ -62,6 +62,7 @@ mod port_probe;
 mod presented;
 mod read;
 mod refusals;
+mod registered;
 mod replaced_key;
 mod route;
 mod runtime;

@@ -17,7 +17,7 @@ use quinn::{AsyncTimer, AsyncUdpSocket, TokioRuntime};
 use rivven_types::internal::lock;
 use tokio::{runtime::Handle, task::coop::unconstrained};
 
-use super::standby::Standby;
+use super::{registered::Registered, standby::Standby};
 use crate::driver::{Driver, Task};
 
 /// Runs quinn's tasks, timers and socket on the callers' runtime, whichever thread creates them.
@@ -87,7 +87,7 @@ impl quinn::Runtime for CallersRuntime {
         let _entered = self.handle.enter();
         match &self.standby {
             Some(standby) => standby.wrap(socket),
-            None => TokioRuntime.wrap_udp_socket(socket),
+            None => Ok(Registered::new(socket)? as Arc<dyn AsyncUdpSocket>),
         }
     }
 

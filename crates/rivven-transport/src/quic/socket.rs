@@ -13,27 +13,25 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 use quinn::{
-    AsyncUdpSocket, Runtime as _, TokioRuntime, UdpPoller,
+    AsyncUdpSocket, UdpPoller,
     udp::{RecvMeta, Transmit},
 };
 use tokio::runtime::Handle;
+
+use super::registered::Registered;
 
 /// Socket registered at the callers' runtime, and while that is blocked also at another one.
 #[derive(Debug)]
 pub(super) struct Socket {
     /// Registration at the callers' runtime.
-    callers: Arc<dyn AsyncUdpSocket>,
+    callers: Arc<Registered>,
     /// Second handle of the socket, to look for unread packets and for further registrations.
     duplicate: UdpSocket,
     /// Registration at the other runtime. Used if present.
-    replacement: ArcSwapOption<Registration>,
+    replacement: ArcSwapOption<Registered>,
     /// Bytes sent and received.
     traffic: AtomicU64,
 }
-
-/// Socket registered at a runtime.
-#[derive(Debug)]
-struct Registration(Arc<dyn AsyncUdpSocket>);
 
 impl Socket {
     /// Registers `socket` at the current runtime, which must be that of the callers.
@@ -41,7 +39,7 @@ impl Socket {
         socket.set_nonblocking(true)?;
         let duplicate = socket.try_clone()?;
         Ok(Self {
-            callers: TokioRuntime.wrap_udp_socket(socket)?,
+            callers: Registered::new(socket)?,
             duplicate,
             replacement: ArcSwapOption::empty(),
             traffic: AtomicU64::new(0),
@@ -65,8 +63,8 @@ impl Socket {
     /// Registers the socket at the runtime of `handle`, which is notified of packets from the next poll on.
     pub(super) fn take_over(&self, handle: &Handle) -> io::Result<()> {
         let _entered = handle.enter();
-        let registered = TokioRuntime.wrap_udp_socket(self.duplicate.try_clone()?)?;
-        self.replacement.store(Some(Arc::new(Registration(registered))));
+        let registered = Registered::new(self.duplicate.try_clone()?)?;
+        self.replacement.store(Some(registered));
         Ok(())
     }
 
@@ -87,7 +85,7 @@ impl AsyncUdpSocket for Socket {
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         match &*self.replacement.load() {
-            Some(replacement) => replacement.0.try_send(transmit),
+            Some(replacement) => replacement.try_send(transmit),
             None => self.callers.try_send(transmit),
         }?;
         self.traffic
@@ -102,7 +100,7 @@ impl AsyncUdpSocket for Socket {
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
         let count = ready!(match &*self.replacement.load() {
-            Some(replacement) => replacement.0.poll_recv(cx, bufs, meta),
+            Some(replacement) => replacement.poll_recv(cx, bufs, meta),
             None => self.callers.poll_recv(cx, bufs, meta),
         })?;
         let bytes = meta.iter().take(count).map(|meta| meta.len as u64);
@@ -132,7 +130,7 @@ impl AsyncUdpSocket for Socket {
 struct Poller {
     socket: Arc<Socket>,
     callers: BoxPoller,
-    replacement: Option<(Arc<Registration>, BoxPoller)>,
+    replacement: Option<(Arc<Registered>, BoxPoller)>,
 }
 
 type BoxPoller = Pin<Box<dyn UdpPoller>>;
@@ -150,7 +148,7 @@ impl UdpPoller for Poller {
             .take()
             .filter(|(known, _)| Arc::ptr_eq(known, current));
         let (_, poller) = this.replacement.insert(known.unwrap_or_else(|| {
-            let poller = Arc::clone(&current.0).create_io_poller();
+            let poller = Arc::clone(current).create_io_poller();
             (Arc::clone(current), poller)
         }));
         poller.as_mut().poll_writable(cx)
