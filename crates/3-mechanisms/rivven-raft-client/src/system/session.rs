@@ -177,8 +177,11 @@ impl Sessions {
     }
 
     pub(super) fn renew(&mut self, id: SessionId) -> Option<()> {
-        let ttl_ms = self.expiry.get(id.0)?.ttl_ms;
-        self.expiry.renew(id.0, ttl_ms);
+        let deadline = self.expiry.get(id.0)?;
+        // Otherwise the time to live already starts at the next tick.
+        if deadline.at_ms.is_some() {
+            self.expiry.renew(id.0, deadline.ttl_ms);
+        }
         Some(())
     }
 
@@ -191,7 +194,7 @@ impl Sessions {
 
     /// Removes everything but the deadline of a session.
     fn remove(&mut self, id: u64) {
-        self.replies.drop_until(&self.owners.get(id), id, u64::MAX);
+        self.replies.drop_session(&self.owners.get(id), id);
         self.windows.remove(&id);
         self.owners.remove(id);
     }
@@ -228,14 +231,18 @@ impl Sessions {
     /// client that takes the most loses replies if `fairly`, otherwise the one with the oldest.
     pub(crate) fn keep(&mut self, tag: SessionTag, index: u64, crc: u32, reply: &Bytes, fairly: bool) {
         let id = tag.session.0;
-        let Some(mut window) = self.windows.get(&id).copied() else {
+        let Some(window) = self.windows.get_mut(&id) else {
             return;
         };
+        let earlier_highest = window.highest;
         window.apply(tag.seq);
-        self.windows.insert(id, window);
         let owner = self.owners.get(id);
-        let passed = window.highest.saturating_sub(SESSION_WINDOW);
-        self.replies.drop_until(&owner, id, passed);
+        // Only the numbers of the earlier window can have replies.
+        let first = earlier_highest.saturating_sub(SESSION_WINDOW) + 1;
+        let last_passed = window.highest.saturating_sub(SESSION_WINDOW);
+        for seq in first..=last_passed.min(earlier_highest) {
+            self.replies.remove(&owner, (id, seq));
+        }
         if reply.len() <= MAX_KEPT_REPLY_BYTES {
             let reply = reply.clone();
             // Cannot fail: an admitted number has no reply yet, and each log entry answers one proposal.

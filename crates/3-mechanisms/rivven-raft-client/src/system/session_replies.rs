@@ -68,24 +68,29 @@ impl KeptReplies {
     /// Stores a reply. Returns false, without any change, if the proposal or the log entry already has one.
     #[must_use]
     pub(super) fn insert(&mut self, owner: &Owner, key: ProposalKey, kept: KeptReply) -> bool {
-        let answered = |owned: &Owned| owned.by_age.get(&kept.index).is_some();
-        if self.replies.get(&key).is_some() || self.owners.get(owner).is_some_and(answered) {
+        if self.replies.get(&key).is_some() {
             return false;
         }
         let bytes = kept.bytes();
-        if self.owners.get(owner).is_none() {
-            self.owners.insert(owner.clone(), Owned::default());
-        }
-        if let Some(owned) = self.owners.get_mut(owner) {
-            owned.bytes += bytes;
-            owned.by_age.insert(kept.index, key);
+        match self.owners.get_mut(owner) {
+            Some(owned) if owned.by_age.get(&kept.index).is_some() => return false,
+            Some(owned) => {
+                owned.bytes += bytes;
+                owned.by_age.insert(kept.index, key);
+            }
+            None => {
+                let mut by_age = SharedMap::default();
+                by_age.insert(kept.index, key);
+                self.owners.insert(owner.clone(), Owned { bytes, by_age });
+            }
         }
         self.bytes += bytes;
         self.replies.insert(key, kept);
         true
     }
 
-    fn remove(&mut self, owner: &Owner, key: ProposalKey) {
+    /// Drops the reply to a proposal, if it has one.
+    pub(super) fn remove(&mut self, owner: &Owner, key: ProposalKey) {
         let Some(kept) = self.replies.remove(&key) else {
             return;
         };
@@ -99,11 +104,10 @@ impl KeptReplies {
         }
     }
 
-    /// Drops the replies of a session up to and including a sequence number.
-    pub(super) fn drop_until(&mut self, owner: &Owner, session: u64, seq: u64) {
+    /// Drops the replies of a session.
+    pub(super) fn drop_session(&mut self, owner: &Owner, session: u64) {
         while let Some((&key, _)) = self.replies.iter_from(|at| *at < (session, 0)).next()
             && key.0 == session
-            && key.1 <= seq
         {
             self.remove(owner, key);
         }
