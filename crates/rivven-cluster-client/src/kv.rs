@@ -56,7 +56,7 @@ pub use self::held::Holder;
 pub use self::listing::KvListing;
 pub use self::node::KvNode;
 pub(crate) use self::once::queue::{Change, WriteOptions};
-pub use self::queue_keys::{QueueKeys, QueueKind, check_name};
+pub use self::queue_keys::{QueueKeys, QueueKind, Woken, check_name};
 pub use self::queue_listing::{LockContender, LockListing, LockState};
 pub use self::watch::Updates;
 pub use self::{

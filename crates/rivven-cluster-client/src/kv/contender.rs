@@ -225,7 +225,12 @@ impl Contender {
             if let Turn::Hold { must_signal } = found.turn {
                 return self.begin_to_hold(must_signal);
             }
-            seen = self.keys.wait_for_change(&self.kv, &found, self.token).await;
+            let woken = self.keys.wait_for_change(&self.kv, &found, self.token).await;
+            // A counted contender must read whether another one waits for its signal.
+            if woken.is_first && HolderLimit::of_key(&self.key) == HolderLimit::EXCLUSIVE {
+                return;
+            }
+            seen = woken.revision;
         }
     }
 

@@ -132,26 +132,32 @@ impl QueueKeys {
         Ok(query.search(listing.revision, entries))
     }
 
-    /// Waits until the contender with `token`, which has `found` its turn, should read the queue again. Returns the
-    /// revision that this read must have reached.
+    /// Waits until the contender with `token`, which has `found` its turn, is first or should read the queue again.
     ///
     /// Cancel safety: a dropped future has no effect.
-    pub async fn wait_for_change(&self, kv: &Kv, found: &Predecessor, token: u64) -> u64 {
-        let changed = |keys| changed(kv, keys, found.revision + 1, token);
-        let changed = match &found.turn {
-            Turn::Hold { .. } => Some(found.revision),
-            Turn::AfterRelease(key) => changed(KeyRange::key(key)).await,
-            Turn::AfterAny => changed(self.range()).await,
+    pub async fn wait_for_change(&self, kv: &Kv, found: &Predecessor, token: u64) -> Woken {
+        let unchanged = Woken {
+            revision: found.revision,
+            is_first: false,
+        };
+        // The second contender watches the whole queue, so that it also sees whether its own key is still there.
+        let is_second = found.is_present && found.ahead == 1;
+        let changed = |keys, is_second| changed(kv, keys, found.revision + 1, token, is_second);
+        let woken = match &found.turn {
+            Turn::Hold { .. } => Some(unchanged),
+            Turn::AfterRelease(_) if is_second => changed(self.range(), true).await,
+            Turn::AfterRelease(key) => changed(KeyRange::key(key), false).await,
+            Turn::AfterAny => changed(self.range(), false).await,
             Turn::AfterWaiter { key, waiters } => {
                 let recheck = RECHECK_PER_WAITER.saturating_mul(u32::try_from(*waiters).unwrap_or(u32::MAX));
-                let signal = timeout(recheck, changed(KeyRange::key(key)));
-                signal.await.unwrap_or(Some(found.revision))
+                let signal = timeout(recheck, changed(KeyRange::key(key), false));
+                signal.await.unwrap_or(Some(unchanged))
             }
         };
-        if changed.is_none() {
+        if woken.is_none() {
             sleep(RETRY_DELAY).await;
         }
-        changed.unwrap_or(found.revision)
+        woken.unwrap_or(unchanged)
     }
 
     /// Writes the `key` of the contender with `token` again, to change its value or to signal that it holds. Returns
@@ -172,19 +178,46 @@ impl QueueKeys {
     }
 }
 
-/// Waits until a key in `keys` that was created before `token` is written or deleted, at revision `from` or later.
-/// Returns that revision; `None` if the watch fails.
-async fn changed(kv: &Kv, keys: KeyRange, from: u64, token: u64) -> Option<u64> {
+/// Result of [`QueueKeys::wait_for_change`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Woken {
+    /// Revision that the next read of the queue must have reached.
+    pub revision: u64,
+    /// Whether the contender was the first of the queue at that revision. `false` if only a read can tell.
+    pub is_first: bool,
+}
+
+impl Woken {
+    /// Effect of `events` on the contender with `token`. `None` unless a key ahead was written or deleted, or its own key
+    /// was deleted. `is_second` says that one key was ahead, and that `events` are those of the whole queue.
+    fn by(events: &[KvEvent], token: u64, is_second: bool) -> Option<Self> {
+        let mut revision = None;
+        let mut is_released = false;
+        let mut is_removed = false;
+        for event in events {
+            let is_deletion = event.entry.is_none();
+            match event.previous.as_ref().map(|entry| entry.create_revision) {
+                Some(created) if created < token => is_released |= is_deletion,
+                Some(created) if created == token && is_deletion => is_removed = true,
+                Some(_) | None => continue,
+            }
+            revision = Some(event.revision);
+        }
+        Some(Self {
+            revision: revision?,
+            is_first: is_second && is_released && !is_removed,
+        })
+    }
+}
+
+/// Watches `keys` from revision `from` on, until their changes wake the contender with `token`. `None` if the watch fails.
+async fn changed(kv: &Kv, keys: KeyRange, from: u64, token: u64, is_second: bool) -> Option<Woken> {
     let mut watch = kv.watch(keys, WatchFrom::Revision(from)).ok()?;
-    let is_ahead = |event: &&KvEvent| {
-        let previous = event.previous.as_ref();
-        previous.is_some_and(|entry| entry.create_revision < token)
-    };
     loop {
         if let KvUpdate::Changes { events } = watch.next().await.ok()?
-            && let Some(event) = events.iter().rfind(is_ahead)
+            && let Some(woken) = Woken::by(&events, token, is_second)
         {
-            return Some(event.revision);
+            return Some(woken);
         }
     }
 }
@@ -202,4 +235,34 @@ pub fn check_name(name: &str) -> Result<(), LockError> {
 
 fn is_name_char(char: char) -> bool {
     char.is_ascii_alphanumeric() || NAME_PUNCTUATION.contains(char)
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_kv::{KvCommand, KvStore};
+
+    use super::*;
+
+    /// Effect of `commands` on the second of the contenders `a` and `b`: whether it is first, if it is woken.
+    fn is_first_after(commands: Vec<KvCommand>) -> Option<bool> {
+        let mut store = KvStore::new();
+        let joins = [KvCommand::put("a", ""), KvCommand::put("b", "")];
+        for command in joins.into_iter().chain(commands) {
+            store.execute(command);
+        }
+        let events = store.changes(&KeyRange::all(), 3, usize::MAX).unwrap().events;
+        assert!(!Woken::by(&events, 2, false).is_some_and(|woken| woken.is_first));
+        Woken::by(&events, 2, true).map(|woken| woken.is_first)
+    }
+
+    #[test]
+    fn the_second_contender_is_first_after_the_release_unless_it_was_removed() {
+        let put = |key: &str| KvCommand::put(key, "v");
+        let delete = |key: &str| KvCommand::delete(key);
+        assert_eq!(is_first_after(vec![put("c"), put("b"), delete("c")]), None);
+        assert_eq!(is_first_after(vec![put("a")]), Some(false));
+        assert_eq!(is_first_after(vec![put("c"), delete("a")]), Some(true));
+        assert_eq!(is_first_after(vec![delete("b")]), Some(false));
+        assert_eq!(is_first_after(vec![delete("a"), delete("b")]), Some(false));
+    }
 }

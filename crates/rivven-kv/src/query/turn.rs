@@ -9,6 +9,9 @@
 //!
 //! A release wakes only contenders that can hold next. Any holder of a counted lock can make room, so the first waiter
 //! watches the whole queue. Each further waiter watches the waiter before it, which writes its key once it holds.
+//!
+//! An exclusive waiter is woken one release early, so it reads the queue while the contender before it holds. With only that
+//! one ahead, it needs no further read: the release itself shows that it holds.
 
 use std::fmt;
 
@@ -69,11 +72,6 @@ impl HolderLimit {
         others < self.0 as usize
     }
 
-    /// Whether a contender with this limit never holds beside the one with `key`.
-    fn excludes(self, key: &str) -> bool {
-        self == Self::EXCLUSIVE || Self::of_key(key) == Self::EXCLUSIVE
-    }
-
     fn is_counted(self) -> bool {
         self != Self::EXCLUSIVE && self != Self::SHARED
     }
@@ -113,8 +111,20 @@ pub enum Turn {
 impl Turn {
     /// Decides for a contender with the limit `own`, from the creation revisions and keys `ahead` of it, in any order.
     pub(super) fn decide(ahead: Vec<(u64, &str)>, own: HolderLimit, has_follower: bool) -> Self {
+        if own == HolderLimit::EXCLUSIVE {
+            let last = ahead.iter().max();
+            let before_last = ahead.iter().filter(|other| Some(*other) < last).max();
+            return match before_last.or(last) {
+                Some((_, key)) => Self::AfterRelease((*key).to_owned()),
+                None => Self::Hold { must_signal: false },
+            };
+        }
         // Only the contenders after the last one that excludes this one can hold beside it.
-        let barrier = ahead.iter().copied().filter(|(_, key)| own.excludes(key)).max();
+        let barrier = ahead
+            .iter()
+            .copied()
+            .filter(|(_, key)| HolderLimit::of_key(key) == HolderLimit::EXCLUSIVE)
+            .max();
         let mut peers = ahead;
         peers.retain(|peer| Some(*peer) > barrier);
         // The order among shared contenders decides nothing, and commands wait during a sort.
@@ -248,8 +258,16 @@ mod tests {
     }
 
     #[test]
+    fn an_exclusive_waiter_is_woken_one_release_early() {
+        let decide = |ahead: &[(u64, &str)]| Turn::decide(ahead.to_vec(), HolderLimit::EXCLUSIVE, true);
+        let after = |key: &str| Turn::AfterRelease(key.to_owned());
+        assert_eq!(decide(&[(3, "c"), (1, "a"), (2, "b")]), after("b"));
+        assert_eq!(decide(&[(3, "c")]), after("c"));
+    }
+
+    #[test]
     fn a_release_wakes_only_the_next_contenders() {
-        for (count, holders, most_decisions) in [(1, 1, 1), (5, 5, 2)] {
+        for (count, holders) in [(1, 1), (5, 5)] {
             let mut queue = Queue::default();
             for _ in 0..100 {
                 queue.join(count);
@@ -260,7 +278,7 @@ mod tests {
                 queue.leave(release % holders);
                 queue.settle();
                 assert_eq!(queue.limits_of_holders().len(), holders);
-                assert!(queue.decisions <= most_decisions, "{}", queue.decisions);
+                assert!(queue.decisions <= 2, "{}", queue.decisions);
             }
         }
     }

@@ -4,7 +4,7 @@
 //! after the second has answered that the caller holds. So a request leaves only if nothing that could make it a holder
 //! has happened since its last read:
 //!
-//! - An exclusive contender leaves only while the contender before it exists.
+//! - An exclusive contender leaves only while a contender before it exists.
 //! - The turn of any other contender can depend on many keys. So it writes its own key before it answers that it holds,
 //!   and leaves only if that key is unchanged. The write is also the signal to later waiters.
 
@@ -155,7 +155,12 @@ impl Place {
                 may_wait = tokio::select! {
                     biased;
                     () = self.time_is_up() => false,
-                    _ = self.queue.wait_for_change(&self.kv, &found, token) => true,
+                    woken = self.queue.wait_for_change(&self.kv, &found, token) => {
+                        if woken.is_first && self.limit == HolderLimit::EXCLUSIVE {
+                            return Ok(WaitOutcome::Holding);
+                        }
+                        true
+                    }
                 };
             } else if self.stays {
                 return Ok(WaitOutcome::Waiting);
