@@ -185,6 +185,23 @@ impl World {
         Err(format!("no progress after {after}"))
     }
 
+    /// Cuts `process` off at the end of one coordinator, lets the second hear it, and cuts it off from the third. The
+    /// third must not rely on the timers of the first. Random faults rarely take this order.
+    fn cut_around_coordinators(&mut self, process: usize) -> Result<(), Violation> {
+        self.cut(process, SESSION * 2 / 5);
+        self.pass(SESSION * 2 / 5)?;
+        self.end_coordinator(0);
+        self.pass(SESSION * 3 / 5)?;
+        self.cut(process, SESSION);
+        self.end_coordinator(0);
+        self.pass(SESSION)?;
+        self.settle("cuts around three coordinators").map(drop)
+    }
+
+    fn pass(&mut self, time: u64) -> Result<(), Violation> {
+        (0..time / TICK).try_for_each(|_| self.tick())
+    }
+
     fn partitions(&self) -> Vec<PartitionId> {
         if self.subscriptions[0] == Subscription::shards(SHARDS) {
             return (0..SHARDS).map(PartitionId::shard).collect();
@@ -202,9 +219,7 @@ fn check(seed: u64) -> Result<u64, Violation> {
     }
     world.has_faults = false;
     // Ghosts, which delayed joins have created, end within a session, and pauses within two.
-    for _ in 0..2 * SESSION / TICK {
-        world.tick()?;
-    }
+    world.pass(2 * SESSION)?;
     let before = world.settle("the faults")?;
     if world.subscriptions.len() > 1 {
         return Ok(world.commits);
@@ -222,13 +237,15 @@ fn check(seed: u64) -> Result<u64, Violation> {
     }
     let leaver = world.retire_first_seat();
     let left = world.settle("a leave")?;
-    match joined
+    let needless = joined
         .iter()
-        .find(|(partition, claim)| left[partition] != **claim && claim.1 != leaver)
-    {
-        Some((partition, _)) => Err(format!("needless pause of {partition:?} at a leave")),
-        None => Ok(world.commits),
+        .find(|(partition, claim)| left[partition] != **claim && claim.1 != leaver);
+    if let Some((partition, _)) = needless {
+        return Err(format!("needless pause of {partition:?} at a leave"));
     }
+    let (_, owner) = *left.values().next().unwrap();
+    world.cut_around_coordinators(owner)?;
+    Ok(world.commits)
 }
 
 fn check_all(seeds: std::ops::Range<u64>) {

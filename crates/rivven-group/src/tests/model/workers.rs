@@ -80,6 +80,10 @@ impl World {
         index
     }
 
+    pub(super) fn cut(&mut self, process: usize, time: u64) {
+        self.processes[process].cut_until = self.now + time;
+    }
+
     fn start_process(&mut self, seat: usize) {
         let id = format!("process-{}", self.processes.len());
         let member = match seat % 2 {
