@@ -35,11 +35,13 @@ async fn a_change_costs_one_frame_and_no_call() {
         .find(|node| node.status().node_id == leader(&nodes))
         .unwrap();
     let put = async || leader.propose(KvCommand::put("k", "v")).await.unwrap();
-    // The first write may need a further entry.
-    put().await;
-    assert_eq!(revisions(&mut watch).await, [1]);
+    // The followers have served linearizable reads, so they get the first commits in more frames.
+    for revision in 1..=100 {
+        put().await;
+        assert_eq!(revisions(&mut watch).await, [revision]);
+    }
     let frames = network.stats().sent;
-    for revision in 2..=101 {
+    for revision in 101..=200 {
         put().await;
         assert_eq!(revisions(&mut watch).await, [revision]);
     }
