@@ -175,10 +175,11 @@ impl NodeIdentity {
     }
 
     fn read(tls_dir: &Path, options: VerifyOptions<'_>) -> Result<Self, IdentityError> {
-        let files = Files::in_dir(tls_dir);
-        let texts = files.read()?;
-        let texts = texts.each_ref().map(|text| text.as_str());
-        Self::assemble(texts, &files, options, Some(tls_dir.to_path_buf()))
+        Files::load_from(tls_dir, |files| {
+            let texts = files.read()?;
+            let texts = texts.each_ref().map(|text| text.as_str());
+            Self::assemble(texts, files, options, Some(tls_dir.to_path_buf()))
+        })
     }
 
     /// Verifies an identity given as PEM texts.

@@ -31,6 +31,9 @@ const NEXT_KEY_FILE: &str = "node.key.next";
 /// Gossip key of the cluster.
 pub const GOSSIP_KEY_FILE: &str = "gossip.key";
 
+/// Most repetitions of a load whose files change meanwhile. A renewal changes the pair in use twice.
+const MAX_RELOADS: u32 = 2;
+
 /// Paths of the files with the authorities, the certificate and the private key.
 #[derive(Clone, Debug)]
 pub(super) struct Files {
@@ -69,6 +72,25 @@ impl Files {
                 key
             },
             certificate,
+        }
+    }
+
+    /// Runs `load` with the files in `dir`, and again if it fails while they change. A renewal may rename the key, or
+    /// replace the pair, between any two reads.
+    pub(super) fn load_from<T>(
+        dir: &Path,
+        mut load: impl FnMut(&Self) -> Result<T, IdentityError>,
+    ) -> Result<T, IdentityError> {
+        let state = |files: &Self| (files.key.clone(), files.stamps().ok());
+        let mut reloads = 0;
+        loop {
+            let files = Self::in_dir(dir);
+            let before = state(&files);
+            let loaded = load(&files);
+            if loaded.is_ok() || reloads == MAX_RELOADS || state(&Self::in_dir(dir)) == before {
+                return loaded;
+            }
+            reloads += 1;
         }
     }
 

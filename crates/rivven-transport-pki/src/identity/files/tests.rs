@@ -152,3 +152,22 @@ fn an_interrupted_change_of_the_key_leaves_a_matching_pair() {
     assert_ne!(key(), second);
     assert!(!own.join(NEXT_KEY_FILE).exists());
 }
+
+#[test]
+fn a_key_that_a_renewal_renames_during_a_load_is_found() {
+    let dir = tempfile::tempdir().unwrap();
+    write_cluster(dir.path(), &[1]).unwrap();
+    let own = dir.path().join("node-1");
+    let [usual, next] = [KEY_FILE, NEXT_KEY_FILE].map(|name| own.join(name));
+    fs::rename(&usual, &next).unwrap();
+    let mut keys = Vec::new();
+    let loaded = Files::load_from(&own, |files| {
+        keys.push(files.key.clone());
+        if next.exists() {
+            fs::rename(&next, &usual).unwrap();
+        }
+        files.read().map(drop)
+    });
+    loaded.unwrap();
+    assert_eq!(keys, [next, usual]);
+}
