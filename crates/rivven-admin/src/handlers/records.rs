@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use rivven_cluster::{LeaderEpoch, Position, transport::admission::idle};
-use rivven_log::{Fetched, LogClient, Record};
+use rivven_log::{Fetched, LogClient, LogError, Producer, Record};
 use rivven_types::codes;
 
 use super::{
@@ -42,6 +42,19 @@ const UNRESERVED_BYTES: usize = 16 << 10;
 
 pub(super) fn client(api: &Api) -> LogClient {
     LogClient::from(&api.cluster).with_timeout(TIMEOUT)
+}
+
+/// Handles to the partitions of `topic`, which all requests share.
+async fn handles(api: &Api, topic: &str) -> Result<Producer, LogError> {
+    let partitions = api.cluster.partitions();
+    let id = partitions.assignments().topic(topic).map(|topic| topic.id);
+    if let Some(known) = id.and_then(|id| api.producers.get(id)) {
+        return Ok(known);
+    }
+    let producer = client(api).producer(topic).await?;
+    let id = producer.partition(0).await?.topic_id();
+    let exists = move |id| partitions.assignments().topic_of(id).is_some();
+    Ok(api.producers.insert(id, producer, &api.cluster.tasks(), exists))
 }
 
 /// Prefix of the keys for which a caller needs permission to read or append the records of `topic`.
@@ -107,7 +120,7 @@ async fn read(request: ReadRecords, call: Call) -> Answer {
         .limit
         .map_or(MAX_RECORDS, |limit| MAX_RECORDS.min(limit as usize));
     let wait = Wait::of(request.wait_ms);
-    let handles = append::handles(&call, &request.topic).await?;
+    let handles = handles(&call, &request.topic).await?;
     let log = handles.partition(request.partition).await?;
     let from = match (request.offset, request.moment.time_ms()?) {
         (Some(offset), None) => Position::new(epoch, offset),

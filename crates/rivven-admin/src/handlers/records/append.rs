@@ -12,12 +12,12 @@ use rivven_cluster::Outcome;
 use rivven_log::{LogError, NewRecord, PartitionLog, Producer};
 use rivven_types::codes;
 
-use super::{client, keys_of, producer::ProducerState};
+use super::{handles, keys_of, producer::ProducerState};
 use crate::{
     api::{AppendBody, AppendedBody, PlaceBody, ProducerBody},
     error::ApiError,
     handlers::{
-        Api, Call,
+        Call,
         operation::operation,
         record_json::{Addressed, Append},
     },
@@ -97,19 +97,6 @@ async fn append(AppendRecords { topic, body }: AppendRecords, call: Call) -> Res
         records: places,
         producer: next.transpose()?.map(|state| state.to_string()),
     })
-}
-
-/// Handles to the partitions of `topic`, which all requests share.
-pub(super) async fn handles(api: &Api, topic: &str) -> Result<Producer, LogError> {
-    let partitions = api.cluster.partitions();
-    let id = partitions.assignments().topic(topic).map(|topic| topic.id);
-    if let Some(known) = id.and_then(|id| api.producers.get(id)) {
-        return Ok(known);
-    }
-    let producer = client(api).producer(topic).await?;
-    let id = producer.partition(0).await?.topic_id();
-    let exists = move |id| partitions.assignments().topic_of(id).is_some();
-    Ok(api.producers.insert(id, producer, &api.cluster.tasks(), exists))
 }
 
 /// Reads the field `producer` of an append to `topic`.
