@@ -26,10 +26,9 @@ use rivven_types::{NodeId, PeerAddr, codes, explain};
 use tokio::time::Instant;
 
 use self::{
-    query::Sharing,
     routes::{LogTime, Need},
     search::{NoRoute, Search},
-    shared_reads::SharedReads,
+    shared_reads::{SharedReads, Sharing},
     watches::Watches,
 };
 use crate::submit::{

@@ -7,7 +7,7 @@ use rivven_kv::{KeyRange, KvAnswer, KvEntry, KvLease, KvPage, KvQuery, KvStore, 
 use rivven_types::{codes, internal::encoding};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Client, query::Sharing};
+use super::{Client, shared_reads::Sharing};
 
 /// Reads of the keys of a [`KvStore`], or of one inside a larger state machine whose [`StateMachine::query`]
 /// forwards queries to it.

@@ -17,6 +17,7 @@ use super::{
     Inner,
     routes::{Need, Route},
     search::NoRoute,
+    shared_reads::Sharing,
 };
 use crate::submit::{Attempt, may_retry};
 
@@ -29,13 +30,6 @@ const CATCH_UP_MS: u32 = 50;
 
 // Otherwise the client would give up on a follower that is still allowed to wait.
 const _: () = assert!((CATCH_UP_MS as u128) < FOLLOWER_TIMEOUT.as_millis());
-
-/// Whether a query may share a call with others. One that may take long must not.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Sharing {
-    Shared,
-    OwnCall,
-}
 
 impl Inner {
     /// Sends a stale query to the follower that this client uses for stale reads. Returns `None` if the caller should

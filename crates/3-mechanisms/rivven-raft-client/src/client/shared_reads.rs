@@ -31,6 +31,13 @@ const UNANSWERED_PAUSE: Duration = Duration::from_secs(1);
 
 type Answer = Result<WireQueryResponse, CallError>;
 
+/// Whether a query may share a call with others. One that may take long must not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sharing {
+    Shared,
+    OwnCall,
+}
+
 /// Sender of the reads of keys of one client.
 #[derive(Debug)]
 pub(super) struct SharedReads {
