@@ -170,7 +170,7 @@ async fn no_lock_is_lost_when_the_leader_falls_silent() {
 #[tokio::test(start_paused = true)]
 async fn no_put_fails_or_waits_for_a_dial_in_a_quick_rolling_restart() {
     let mut rig = healthy_cluster(3).await;
-    // As in any crowd, some client notices a lost connection at once, and asks its other node to stay.
+    // As in any crowd, some client notices a lost connection before the node is back, and asks its other node to stay.
     let clients = join_all((0..33).map(|number| client_of_a_crowd(&rig, number, SHORT_QUEUE))).await;
     let longest = Cell::new(Duration::ZERO);
     let writing = join_all(clients.iter().map(async |(client, _)| {
@@ -187,6 +187,8 @@ async fn no_put_fails_or_waits_for_a_dial_in_a_quick_rolling_restart() {
         for _ in 0..2 {
             let leader = leader(&rig).await;
             rig.stop(leader).await;
+            // These 33 clients review their connections as often in this time as the real 2,000 do in 8 ms.
+            sleep(Duration::from_millis(500)).await;
             rig.boot(leader).await;
             rig.wait_ready().await;
         }
