@@ -64,7 +64,7 @@ pub(super) enum Interface {
     Command,
 }
 
-/// Who does the work of a cell.
+/// Column of the table: one of our interfaces, or a reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Column {
     Ours(Interface),

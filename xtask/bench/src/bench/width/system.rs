@@ -1,4 +1,4 @@
-//! What the benchmark asks of every system: [`Servers`], and the [`Request`]s of a [`Session`].
+//! [`Servers`] and [`Session`]: the traits through which the benchmark starts each system, and sends it [`Request`]s.
 
 use std::sync::{
     Arc,
